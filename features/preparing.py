@@ -124,5 +124,6 @@ def _read_with_warnings(rows: TypedRows) -> tuple[pa.Table, list[Finding]]:
             )
         )
     return table, [
-        text if file.name in text else text.about(file.name, f"{file.name}: ") for text in remarks
+        each if file.name in str(each) else each.about(file.name, f"{file.name}: ")
+        for each in remarks
     ]

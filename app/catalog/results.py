@@ -113,8 +113,7 @@ class ChangeSet(TypedDict):
 
     changes: list[ResourceChange]
     counts: dict[str, int]
-    warnings: list[str]
-    findings: NotRequired[list[FindingData]]
+    findings: list[FindingData]
     position: NotRequired[int]
 
 

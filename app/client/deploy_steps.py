@@ -94,7 +94,7 @@ def deploy(store: Store, project: Path, say: Callable[[str], None]) -> DeployedP
         "project": str(project),
         "models": models,
         "deployments": examples,
-        "warnings": [],
+        "findings": [],
     }
     return with_findings(result, transcript.remarks)
 

@@ -89,7 +89,7 @@ class Plan:
         for change in self.changes:
             counts[change.action] += 1
         changes = [change.data() for change in self.changes]
-        data: ChangeSet = {"changes": changes, "counts": counts, "warnings": []}
+        data: ChangeSet = {"changes": changes, "counts": counts, "findings": []}
         return with_findings(data, self.warnings)
 
 

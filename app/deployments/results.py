@@ -117,7 +117,6 @@ class PredictionExample(TypedDict):
     version: str
     predict: str
     request: ExampleRequest
-    remarks: NotRequired[list[str]]
     findings: NotRequired[list[FindingData]]
 
 

@@ -29,8 +29,7 @@ class DerivedTable(TypedDict):
     inputs: dict[str, int]
     check: Literal["passed", "inconclusive", "skipped"] | None
     checkSummary: str
-    remarks: list[str]
-    findings: NotRequired[list[FindingData]]
+    findings: list[FindingData]
     toMaterialize: list[str]
 
 

@@ -69,7 +69,7 @@ def search_features(
         row for row in matches["features"] if who.may(Role.VIEWER, projects.get(row["view"], ""))
     ]
     page = rows[offset : offset + limit]
-    return {"features": page, "total": len(rows), "meant": "", "remarks": []}
+    return {"features": page, "total": len(rows), "meant": "", "findings": []}
 
 
 @operation("GET", "/description", Role.VIEWER, Scope.CHOSEN, python="describe(ref=of)")

@@ -43,8 +43,7 @@ class FeatureMatches(TypedDict):
     features: list[ListedFeature]
     total: int
     meant: str
-    remarks: list[str]
-    findings: NotRequired[list[FindingData]]
+    findings: list[FindingData]
 
 
 class DependentDeployment(TypedDict):

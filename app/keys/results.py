@@ -32,7 +32,6 @@ class CreatedApiKey(TypedDict):
     name: str
     key: str
     reach: str
-    remarks: NotRequired[list[str]]
     findings: NotRequired[list[FindingData]]
 
 

@@ -120,7 +120,6 @@ class ModelSkew(TypedDict):
 class ModelExtras(TypedDict, total=False):
     """Optional details from a version's package, evaluation and input tables."""
 
-    trainingRemarks: list[str]
     trainingFindings: list[FindingData]
     changedTables: list[str]
     skew: ModelSkew
@@ -214,7 +213,6 @@ class ModelPromotion(TypedDict):
     actor: NotRequired[str]
     reason: NotRequired[str]
     why: NotRequired[str]
-    remarks: NotRequired[list[str]]
     findings: NotRequired[list[FindingData]]
     nothingToDo: NotRequired[bool]
 
@@ -250,8 +248,7 @@ class BatchPredictionResult(TypedDict):
     digest: str
     run: str
     snapshots: dict[str, int]
-    remarks: list[str]
-    findings: NotRequired[list[FindingData]]
+    findings: list[FindingData]
 
 
 class RebuiltModel(TypedDict):
@@ -314,7 +311,6 @@ class ExportedModel(TypedDict):
     bytes: int
     key: str
     features: NotRequired[list[ExportedView]]
-    remarks: NotRequired[list[str]]
     findings: NotRequired[list[FindingData]]
 
 
@@ -327,5 +323,4 @@ class ImportedModel(TypedDict):
     promotable: bool
     why: str
     promoted: bool
-    remarks: NotRequired[list[str]]
     findings: NotRequired[list[FindingData]]

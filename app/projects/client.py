@@ -128,7 +128,7 @@ class ProjectMethods(Client):
             "project": project,
             "folder": str(folder),
             "files": [*files],
-            "warnings": [],
+            "findings": [],
         }
         return as_result(with_findings(result, self._omission_warnings(Path(folder))))
 

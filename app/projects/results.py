@@ -12,8 +12,7 @@ class ProjectDiff(TypedDict):
     """The field-level changes that an apply would make at a catalog ``position``."""
 
     changes: list[ResourceDiff]
-    warnings: list[str]
-    findings: NotRequired[list[FindingData]]
+    findings: list[FindingData]
     position: int
 
 
@@ -34,5 +33,4 @@ class WrittenProject(TypedDict):
     project: str
     folder: str
     files: list[str]
-    warnings: list[str]
-    findings: NotRequired[list[FindingData]]
+    findings: list[FindingData]

@@ -122,7 +122,7 @@ def delete(
     with control(platform, _LOCK_HOLDER) as control_plane:
         arguments = {"kind": resource.kind, "name": name, "actor": whoami()}
         control_plane.ask("delete", arguments)
-    result: DeletedResource = {"deleted": resource.address, "warnings": []}
+    result: DeletedResource = {"deleted": resource.address, "findings": []}
     return with_findings(result, warnings)
 
 

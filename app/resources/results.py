@@ -1,7 +1,5 @@
 """Response types for resource operations."""
 
-from typing import NotRequired
-
 from typing_extensions import TypedDict
 
 from tondo.app.catalog.results import ResourceDocument, ResourceEvent, ResourceStatus
@@ -27,5 +25,4 @@ class DeletedResource(TypedDict):
     """The address (``Kind/name``) of a deleted resource, and warnings about its data."""
 
     deleted: str
-    warnings: list[str]
-    findings: NotRequired[list[FindingData]]
+    findings: list[FindingData]

@@ -82,8 +82,7 @@ class TrainingDetails(TypedDict, total=False):
     plot: str
     noPlot: str
     cached: list[str]
-    remarks: list[str]
-    findings: NotRequired[list[FindingData]]
+    findings: list[FindingData]
     inputs: str
     nothingToDo: bool
     backtest: BacktestResult

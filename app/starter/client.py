@@ -70,7 +70,7 @@ class DraftProject(Result):
             "assumptions": [*report.assumptions] if report else [],
             "kept": kept,
             "backups": backups,
-            "remarks": [],
+            "findings": [],
         }
         super().__init__(with_findings(result, report.findings if report else ()))
         self._lines = [

@@ -1,7 +1,5 @@
 """The result of ``tondo deploy``."""
 
-from typing import NotRequired
-
 from typing_extensions import TypedDict
 
 from tondo.app.deployments.results import PredictionExample
@@ -22,5 +20,4 @@ class DeployedProject(TypedDict):
     project: str
     models: list[ChampionScore]
     deployments: list[PredictionExample]
-    warnings: list[str]
-    findings: NotRequired[list[FindingData]]
+    findings: list[FindingData]

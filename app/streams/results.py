@@ -113,5 +113,4 @@ class AppendedEvents(TypedDict):
     events: int
     partitions: list[PartitionAppend]
     dropped: NotRequired[int]
-    remarks: NotRequired[list[str]]
     findings: NotRequired[list[FindingData]]

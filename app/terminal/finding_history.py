@@ -115,5 +115,5 @@ def _without_text(finding: Finding) -> dict[str, object]:
     return {**finding.data(), "message": message, "hint": "", "digest": _digest(finding)}
 
 
-def _digest(text: str) -> str:
-    return hashlib.sha256(ascii(text).encode()).hexdigest()[:16]
+def _digest(value: Finding | str) -> str:
+    return hashlib.sha256(ascii(str(value)).encode()).hexdigest()[:16]

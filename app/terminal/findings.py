@@ -21,7 +21,7 @@ _PREFIXES = {"error": "error:", "warning": "!", "note": "note:", "acknowledged":
 @dataclass(slots=True)
 class _Command:
     history: FindingHistory | None = None
-    handled: dict[str, Finding] = field(default_factory=dict)
+    handled: dict[Finding, None] = field(default_factory=dict)
 
 
 _command: ContextVar[_Command] = ContextVar("tondo_command_findings")
@@ -40,7 +40,7 @@ def printing_findings(history: FindingHistory | None) -> Iterator[None]:
             yield
         finally:
             print_findings()
-        raise_errors(command.handled.values() if history else ())
+        raise_errors(command.handled if history else ())
     finally:
         _command.reset(tokens[0])
         collected_findings.reset(tokens[1])
@@ -56,16 +56,16 @@ def format_findings(findings: Iterable[Finding]) -> list[str]:
     """Returns the lines to print for findings. Within one command, each gets a line only once."""
     command = _command.get(_Command())
     new = [each for each in dict.fromkeys(findings) if each not in command.handled]
-    command.handled.update((each, each) for each in new)
+    command.handled.update(dict.fromkeys(new))
     visible = [each for each in _sort(new) if each.severity != "acknowledged"]
     if not (new and (history := command.history)):
         return [*map(_format, visible)]
     due = [each for each in visible if not history.is_repeat(each)]
     shown = _most_important(due)
-    kept = history.save(command.handled.values(), shown)
+    kept = history.save(command.handled, shown)
     if lost := [each for each in due if each not in kept and each not in shown]:
         shown += lost  # there would be no other way to see them
-        history.save(command.handled.values(), shown)
+        history.save(command.handled, shown)
     lines = [_format(each) for each in visible if each in shown]
     if hidden := Counter(each.code for each in visible if each not in shown):
         counts = ", ".join(f"{count} {code}" for code, count in hidden.items())

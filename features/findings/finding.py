@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Literal, Self, TypeVar
+from dataclasses import dataclass, field, fields
+from typing import Literal, TypeVar
 
 from typing_extensions import TypedDict
 
@@ -24,8 +25,9 @@ class FindingData(TypedDict):
     hint: str
 
 
-class Finding(str):
-    """A warning or note. It is also its own text, because released functions return strings.
+@dataclass(frozen=True, slots=True, init=False)
+class Finding:
+    """A warning or note. Those with the same text are equal, however a project rates them.
 
     Attributes:
         code: Its kind, from ``codes.py``.
@@ -36,28 +38,27 @@ class Finding(str):
             project has changed it.
     """
 
-    code: str
+    code: str = field(compare=False)
     message: str
     hint: str
-    subject: str
-    severity: Severity
+    subject: str = field(compare=False)
+    severity: Severity = field(compare=False)
 
-    def __new__(
-        cls,
+    def __init__(
+        self,
         code: str,
         message: str,
         hint: str = "",
         subject: str = "",
         severity: Severity | None = None,
-    ) -> Self:
-        message, hint = shorten(message), shorten(hint)
-        self = super().__new__(cls, f"{message.removesuffix('.')}. {hint}" if hint else message)
-        self.code, self.message, self.hint, self.subject = code, message, hint, subject
-        self.severity = severity or ("note" if code in NOTES else "warning")
-        return self
+    ) -> None:
+        severity = severity or ("note" if code in NOTES else "warning")
+        values = code, shorten(message), shorten(hint), subject, severity
+        for each, value in zip(fields(self), values, strict=True):
+            object.__setattr__(self, each.name, value)
 
-    def __reduce__(self) -> tuple[type[Self], tuple[str, ...]]:
-        return type(self), (self.code, self.message, self.hint, self.subject, self.severity)
+    def __str__(self) -> str:
+        return f"{self.message.removesuffix('.')}. {self.hint}" if self.hint else self.message
 
     def about(self, subject: str, prefix: str = "") -> Finding:
         """Puts ``prefix`` before the message, and sets the subject unless it has one already."""

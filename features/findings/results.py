@@ -1,4 +1,4 @@
-"""Findings in JSON results: as data under ``findings``, and as text under an older key."""
+"""Reads and writes the ``findings`` of JSON results."""
 
 from __future__ import annotations
 
@@ -8,14 +8,20 @@ from typing import Any, TypeVar, cast
 from tondo.features.findings.finding import Finding
 
 Result = TypeVar("Result", bound=Mapping[str, Any])
+_TEXT_KEYS = ("remarks", "warnings")
+"""Where the results that earlier releases stored have their findings as text."""
 
 
 def read_findings(result: Mapping[str, Any]) -> list[Finding]:
-    """Returns a result's findings. Those from earlier releases get the code ``uncategorized``."""
-    texts = (*result.get("remarks", ()), *result.get("warnings", ()))
-    if texts and "findings" in result:
+    """Returns a result's findings. Those stored only as text get the code ``uncategorized``."""
+    if "findings" in result:
         return [Finding(**data) for data in result["findings"]]
-    return [Finding("uncategorized", text) for text in texts]
+    return [Finding("uncategorized", text) for key in _TEXT_KEYS for text in result.get(key, ())]
+
+
+def convert_stored(result: Result) -> Result:
+    """Returns a stored result with ``findings`` in place of their text."""
+    return set_findings(result, read_findings(result))
 
 
 def with_findings(result: Result, findings: Iterable[Finding]) -> Result:
@@ -25,9 +31,8 @@ def with_findings(result: Result, findings: Iterable[Finding]) -> Result:
 
 def set_findings(result: Result, findings: Iterable[Finding]) -> Result:
     """Returns a copy of a result with only these findings."""
-    key = "warnings" if "warnings" in result else "remarks"
-    distinct = list(dict.fromkeys(findings))
-    if not distinct and key not in result:
+    data = [finding.data() for finding in dict.fromkeys(findings)]
+    if not data and result.keys().isdisjoint(("findings", *_TEXT_KEYS)):
         return result
-    data = [finding.data() for finding in distinct]
-    return cast(Result, {**result, key: [*map(str, distinct)], "findings": data})
+    others = {key: value for key, value in result.items() if key not in _TEXT_KEYS}
+    return cast(Result, {**others, "findings": data})

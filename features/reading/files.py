@@ -135,7 +135,7 @@ def _list_files(path: Path) -> Iterator[Path]:
         return
     files = [entry for entry, reason in _walk_folder(path) if reason is None]
     if not files:
-        message = "; ".join([f"no files found in {path}", *skipped_file_warnings([path])])
+        message = "; ".join([f"no files found in {path}", *map(str, skipped_file_warnings([path]))])
         raise BadInput(message, f"Pass a file or a folder of files: {SUPPORTED_SUFFIXES}.")
     check_has_all_files(path, files)
     yield from files

@@ -92,7 +92,7 @@ def preview(
     columns += [
         PreviewColumn(name, None, [], reason) for name in declared_types if name in missing_columns
     ]
-    remarks = [text.removeprefix(f"{file.name}: ") for text in batch.remarks] if batch else []
+    remarks = [str(r).removeprefix(f"{file.name}: ") for r in batch.remarks] if batch else []
     if len(names) < column_count:
         remarks.append(f"showing {len(names):,} of {column_count:,} columns")
     return DataFilePreview(", ".join([*_describe_format(file, reader), *remarks]), columns)

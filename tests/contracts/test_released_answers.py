@@ -78,6 +78,8 @@ ACCEPTED_IN_ALL = {
     "api POST /keys": ("status 400:",),
     "api DELETE /keys/temporary": ("status 404:",),
 }
+FINDINGS_AS_TEXT = (".remarks is missing", ".warnings is missing", ".trainingRemarks is missing")
+"""Results have only ``findings``; test_released_findings.py checks that no stored text is lost."""
 STORED_GUESTS = [
     ({"espresso": 18, "latte": 2}, 1_140, 44),
     ({"latte": 18, "tea": 4}, 6_400, 84),
@@ -131,6 +133,7 @@ def test_every_step_answers_as_in_the_release(outcomes: Outcomes, version: int) 
             if step == "tondo audit -o json":  # later releases audit more of the earlier steps
                 answer = answer[: len(recorded["answer"])]
             changes = list(differences(recorded["answer"], answer))
+        changes = [change for change in changes if not change.endswith(FINDINGS_AS_TEXT)]
         for start, accepted in (ACCEPTED_IN_ALL | ACCEPTED_CHANGES.get(version, {})).items():
             if step.startswith(start):
                 changes = [change for change in changes if not change.startswith(accepted)]

@@ -18,6 +18,7 @@ from sklearn.metrics import roc_auc_score
 
 from tests.support.app.backtest_shop import DELAYED, FAMILY, BacktestShop, digests, sale_rows
 from tests.support.app.labeled_shop import day
+from tests.support.findings.texts import finding_texts
 from tondo.app.starter.service.templates import create_project
 
 pytestmark = pytest.mark.thorough
@@ -123,7 +124,7 @@ def test_periods_without_a_metric_say_why(tmp_path: Path) -> None:
         105: "empty",
     }
     assert "Omitted 4 row(s) with a list longer" in periods[56]["note"]
-    assert "omit 5 of 16 periods" in result["warnings"][0]
+    assert "omit 5 of 16 periods" in finding_texts(result)[0]
 
 
 def test_only_unchanged_folds_are_reused(shop: BacktestShop) -> None:

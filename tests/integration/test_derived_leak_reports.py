@@ -57,8 +57,8 @@ def test_a_leak_shows_both_values_and_publishes_nothing_until_the_hint_is_follow
     assert read_state(shop.lake, "lake.totals") is None
     report = shop.check(table(AT_LAST_LINE))
     assert report.status == "passed"
-    assert "reveals that nothing followed" in report.notes[0]
-    assert "up to 1min after" in report.notes[0]
+    assert "reveals that nothing followed" in str(report.notes[0])
+    assert "up to 1min after" in str(report.notes[0])
     assert shop.check(table(AT_LAST_LINE), full=True) == report
 
 
@@ -74,7 +74,7 @@ def test_comparing_nothing_is_not_a_pass(shop: Shop, query: str, note: str) -> N
     sell(shop, [0, 1, 2], [0, HOUR, DAY])
     report = shop.check(table(query))
     assert (report.status, report.rows_compared) == ("inconclusive", 0)
-    assert note in report.notes[0]
+    assert note in str(report.notes[0])
 
 
 def test_an_incremental_run_checks_only_the_changed_days(shop: Shop) -> None:
@@ -122,7 +122,7 @@ def test_the_key_of_an_absent_group_is_not_named_as_a_leak(shop: Shop) -> None:
 def test_the_last_event_of_a_day_gets_a_warning_until_it_is_delayed(shop: Shop) -> None:
     sell(shop, [1, 1, 2], [HOUR, 20 * HOUR, 3 * DAY])
     query = "SELECT id, max(ts) {} AS ts FROM sales GROUP BY id, sales.ts::DATE"
-    assert "up to 19h after" in shop.check(table(query.format(""))).notes[0]
+    assert "up to 19h after" in str(shop.check(table(query.format(""))).notes[0])
     assert not shop.check(table(query.format("+ INTERVAL 1 DAY"))).notes
 
 

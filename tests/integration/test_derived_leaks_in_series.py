@@ -47,7 +47,7 @@ def notes(lake: DerivedLake, source: f.Source) -> str:
     assert report is not None
     assert report.status == "passed"
     assert not report.has_unverified_lookback
-    return " ".join(report.notes)
+    return " ".join(map(str, report.notes))
 
 
 @pytest.fixture

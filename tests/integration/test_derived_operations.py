@@ -24,6 +24,7 @@ from tests.support.app.derived_shop import (
     revenue,
     write_project,
 )
+from tests.support.findings.texts import finding_texts
 from tondo.app.alerts.service.automation_alerts import refresh_alerts
 from tondo.app.api.application import build_app
 from tondo.app.automation.service.backlogs import Backlogs
@@ -97,10 +98,10 @@ def test_a_chain_is_derived_in_order_and_readers_learn_when_it_is_behind(
     ]
     assert "behind" not in str({**shop.store.materialize("selling")})
     assert shop.online() == revenue(shop.lines)
-    assert "derive baskets sales" in str(shop.load(range(6, 7))["remarks"])
-    assert "lake.sales is behind" in str(shop.store.materialize("selling")["remarks"])
+    assert "derive baskets sales" in str(finding_texts(shop.load(range(6, 7))))
+    assert "lake.sales is behind" in str(finding_texts(shop.store.materialize("selling")))
     training_set = shop.store.create_training_set(SPINE, "checkout")
-    assert "lake.sales is behind" in str(training_set["remarks"])
+    assert "lake.sales is behind" in str(finding_texts(training_set))
     assert training_set["derivedFrom"] == {
         "lake.baskets": ["lake.lines"],
         "lake.sales": ["lake.baskets"],
@@ -161,7 +162,7 @@ def test_skipping_the_check_is_audited_and_stays_visible(tondo: Tondo, tmp_path:
     assert "skip_check=True" in audit
     assert "as an input of sales" in audit
     assert "total=" not in audit
-    assert "without the leak check" in str(shop.store.materialize("selling")["remarks"])
+    assert "without the leak check" in str(finding_texts(shop.store.materialize("selling")))
     assert not tondo("features", "describe", "sales", "-o", "json").data["state"]["checked"]
     assert "sees the future" in tondo("features", "derive", "sales").err
 

@@ -12,6 +12,7 @@ import pytest
 import tondo.features as f
 from tests.conftest import Tondo
 from tests.support.app.derived_shop import DerivedShop, order_lines
+from tests.support.findings.texts import finding_texts
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.console.pages import _derivation
 from tondo.app.catalog.changes import Put
@@ -47,8 +48,8 @@ def test_readers_warn_of_old_rows_and_refuse_those_of_old_code(tmp_path: Path, r
     for table in ("lake.sales", shop.platform.library().source("sales")):
         reported.clear()
         plan_scan(shop.platform, table, RowSelection())
-        assert "is behind its inputs" in "\n".join(reported)
-    assert "is behind its inputs" in str(shop.store.stats("selling")["remarks"])
+        assert "is behind its inputs" in "\n".join(map(str, reported))
+    assert "is behind its inputs" in str(finding_texts(shop.store.stats("selling")))
     shop.apply(("sum(price)", "2 * sum(price)"))
     library = shop.platform.library()
     for table in ("lake.sales", library.source("sales")):
@@ -106,7 +107,7 @@ def test_the_next_run_checks_the_rows_of_a_small_one(tmp_path: Path) -> None:
         assert shop.store.derive("sales")["days"] == days
         state = describe_state(shop.platform, stored_source(shop.platform, "sales"))
         assert (state["leakCheck"], state["checked"]) == (status, status == "passed")
-        assert "remarks" not in shop.store.stats("selling")
+        assert "findings" not in shop.store.stats("selling")
 
 
 def test_an_inconclusive_full_run_is_reported(tmp_path: Path, tondo: Tondo) -> None:
@@ -118,7 +119,7 @@ def test_an_inconclusive_full_run_is_reported(tmp_path: Path, tondo: Tondo) -> N
     assert "derive sales --full" in tondo("features", "stats", "selling").err
     shop.load(range(6, 8))
     assert tondo("features", "derive", "baskets", "sales", "--full").code == 0
-    assert "remarks" not in shop.store.stats("selling")
+    assert "findings" not in shop.store.stats("selling")
 
 
 def test_a_check_is_not_deferred_forever_or_after_a_failure() -> None:
@@ -153,7 +154,7 @@ def test_other_projects_are_not_named(shop: DerivedShop) -> None:
     description: Any = {"derivedSources": ["baskets", "sales"], "deployments": []}
     redact_consumers(shop.platform, SHOP, description)
     assert (description["derivedSources"], description["usersElsewhere"]) == (["baskets"], 1)
-    assert shop.load(range(6, 7))["remarks"][-1].endswith("derive baskets")
+    assert finding_texts(shop.load(range(6, 7)))[-1].endswith("derive baskets")
     causes = {"buying@1": "slow", "selling@2": "private"}
     worker = stream_actor_name("s", 0)
     health = report_held_views(shop.platform, {worker: {"failing": "", "held_views": causes}})
@@ -175,7 +176,7 @@ def test_inputs_need_a_role_in_their_project(shop: DerivedShop) -> None:
         shop.platform, GARDEN, "sales", print, full=False, skip_check=True
     )
     assert (result["upstream"], result["rows"]) == ([], 24)
-    assert "input baskets is out of date" in str(result["remarks"])
+    assert "input baskets is out of date" in str(finding_texts(result))
     with shop.platform.catalog() as catalog:
         resources = {each.resource.address: each.resource for each in catalog.list()}
     for address in ("Source/sales", "Schedule/d"):

@@ -133,7 +133,7 @@ def test_expired_inputs_leave_the_history_as_it_is(shop: DerivedLake) -> None:
     rules = RetentionRules(Retention(DAY, DAY), DAY, "t", 98 * DAY)
     assert maintain_table(shop.lake, "lake.lines", rules, (), 100 * DAY, print).rows == 1
     assert shop.derive(source).mode == "unchanged"
-    assert "before 1970-01-04" in shop.derive(source, full=True).remarks[0]
+    assert "before 1970-01-04" in str(shop.derive(source, full=True).remarks[0])
     assert shop.rows("x") == [(1,), (3,), (3,)]
     for changed_source in (derived("FROM lines", lookback=DAY), derived(sql)):
         with pytest.raises(f.Conflict, match="have expired"):

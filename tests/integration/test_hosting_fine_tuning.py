@@ -15,6 +15,7 @@ import torch
 import transformers
 
 from tests.support.app.language_desk import FAMILY, LanguageDesk, tickets
+from tests.support.findings.texts import finding_texts
 from tests.support.tiny_models import save_tiny_model
 from tondo.app.erasure.service import job as erasure
 from tondo.app.errors import BadInput, DefinitionError, TondoError
@@ -65,7 +66,7 @@ def test_the_metrics_are_those_of_plain_peft_on_features_as_of_each_row(desk):
     assert answers["__answer"] == answers["__expected"]
     assert (metrics["exact_match"], metrics["exact_match_of_base"]) == (1, 0)
     assert result["promoted"]
-    assert "same prompt and answer as a training row" in str(result["remarks"])
+    assert "same prompt and answer as a training row" in str(finding_texts(result))
     assert desk.store.model(f"{FAMILY}:1")["framework"] == "language"
 
 
@@ -86,7 +87,7 @@ def test_a_version_must_beat_its_base_and_the_champion(desk):
     desk.edit(MODEL_FILE, "rounds=60,", 'rounds=60, metric="exact_match",')
     few = desk.train(generated_rows=3)
     assert "only 3 answered rows are new to it" in few["held"]
-    assert "metrics are rough estimates" in str(few["remarks"])
+    assert "metrics are rough estimates" in str(finding_texts(few))
 
 
 @pytest.mark.parametrize(
@@ -111,7 +112,7 @@ def test_a_mistake_is_refused_before_training(desk, settings, text):
 def test_rows_that_would_be_served_differently_are_reported(desk):
     row = tickets().to_pylist()[-1] | {"customer_id": "new", "text": "I am jane@example.com"}
     desk.store.ingest("tickets", pa.Table.from_pylist([row]))
-    assert "1 test rows have personal data" in str(desk.train(rounds=1)["remarks"])
+    assert "1 test rows have personal data" in str(finding_texts(desk.train(rounds=1)))
     desk.store.ingest("tickets", pa.Table.from_pylist([row | {"customer_id": "x", "reply": " "}]))
     with pytest.raises(BadInput, match="1 rows have an empty answer"):
         desk.train(rounds=1)
@@ -127,9 +128,9 @@ def test_a_champion_is_not_scored_on_other_weights(desk):
 
 
 def test_the_remarks_count_the_rows_that_the_best_checkpoint_saw(desk):
-    assert "saw only 16 of 160 rows" in str(desk.train(rounds=2)["remarks"])
+    assert "saw only 16 of 160 rows" in str(finding_texts(desk.train(rounds=2)))
     desk.edit(MODEL_FILE, "rounds=60,", "rounds=60, report_every=2, early_stopping=1,")
-    remarks = desk.train(learning_rate=0)["remarks"]
+    remarks = finding_texts(desk.train(learning_rate=0))
     assert "at step 2 of 60, and had seen 16 of 160 rows" in str(remarks)
 
 

@@ -11,6 +11,7 @@ import pytest
 from sklearn.metrics import roc_auc_score
 
 import tondo
+from tests.support.findings.texts import finding_texts
 from tests.support.training.trained import tried_here
 from tondo.app.runs.commands.training import format_training_result
 from tondo.features.errors import TondoError
@@ -174,7 +175,7 @@ def test_segments_match_an_independent_computation(open_shop, visits):
     assert aucs["keen=True"] == pytest.approx(roc_auc_score(rows.y, scores["prediction"]))
     assert "habits:x=null" in aucs
     assert "keen=True" in Path(run["page"]).read_text()
-    assert any("no results by query" in remark for remark in run["remarks"])
+    assert any("no results by query" in remark for remark in finding_texts(run))
 
 
 @pytest.mark.parametrize("segments", ['["habits:nn"]', '{"odd": f.ref("habits:n") + "a"}'])

@@ -16,6 +16,7 @@ import tondo
 import tondo.features as f
 from tests.support.app.local_callers import store_of
 from tests.support.features.label_data import TIME, day, micros
+from tests.support.findings.texts import finding_texts
 from tests.support.loopback import on_port
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.application import build_app
@@ -99,7 +100,7 @@ def test_training_set_omits_immature_rows_and_leaves_a_gap(project):
     result = create(since=day(1), label=project["spend"], splits=splits)
     times = pq.read_table(result["data"])["event_time"].to_pylist()
     assert times == [day(n) for n in (*range(1, 14), *range(20, 33))]
-    assert "omits 6 rows whose label" in str(result["remarks"])
+    assert "omits 6 rows whose label" in str(finding_texts(result))
     assert store.rebuild_set(result["id"])["answer"] == "bit-equal"
     with pytest.raises(f.BadInput, match="no row has a complete label"):
         create(since=day(35), label="spend")

@@ -20,6 +20,7 @@ from tests.support.app.labeled_shop import (
     purchase_rows,
     write_project,
 )
+from tests.support.findings.texts import finding_texts
 from tondo import open as open_store
 from tondo.app.access.roles import Identity, Role
 from tondo.app.automation.service.backfill import plan_backfill
@@ -70,7 +71,7 @@ def test_a_model_is_trained_rebuilt_and_scored(shop: LabeledShop, tondo: Tondo) 
     shop.define(f"{WEEKLY}, where=f.col('kind') != 'toys'", options="refit='all'")
     run = shop.train(promote=True)
     for text in ("(immature)", "Gaps of 14d"):
-        assert text in " ".join(run["remarks"])
+        assert text in " ".join(finding_texts(run))
         assert text in Path(run["page"]).read_text()
     assert sorted(version().inputs["features"]) == ["habits__month", "habits__week"]
     assert shop.client.rebuild(FIRST)["digest"] == run["digest"]
@@ -105,7 +106,7 @@ def test_each_kind_of_model_trains_on_a_sample(shop: LabeledShop, spine: str, op
     shop.define(f"purchases, {spine}", options=options)
     run = shop.train(sample="50%")
     assert run["value"] is not None
-    assert "Gaps of 14d" in " ".join(run["remarks"])
+    assert "Gaps of 14d" in " ".join(finding_texts(run))
 
 
 def test_new_label_events_retrain_the_model(shop: LabeledShop, tondo: Tondo) -> None:
@@ -145,7 +146,7 @@ def test_a_champion_is_compared_only_on_outcomes_that_it_has_not_seen(shop: Labe
     # The champion's last row is on day 147, so its labels reach day 161.
     assert version().inputs["learned_until"] == to_epoch_micros(day(161))
     run = shop.train(test_until=day(170).isoformat())
-    assert any("The champion was compared on" in remark for remark in run["remarks"])
+    assert any("The champion was compared on" in remark for remark in finding_texts(run))
     shop.define(WEEKLY.replace("churned", "label(f.count() == 0, days=7)"))
     assert "the label has changed from count() == 0 of purchases" in shop.train()["notCompared"]
 
@@ -216,7 +217,7 @@ def test_tuned_and_imported_models_use_the_same_gaps(shop: LabeledShop, tmp_path
     xgboost.train({"objective": "binary:logistic", "nthread": 1}, data, 3).save_model(file)
     run = shop.client.import_model(FAMILY, file, learned_until=day(168) - timedelta(days=3))
     assert version(2).lineage.training_set == version(1).lineage.training_set
-    assert any("its labels reach into the test period" in remark for remark in run["remarks"])
+    assert any("its labels reach into the test period" in remark for remark in finding_texts(run))
 
 
 def test_mistakes_are_reported_by_plan_and_train(shop: LabeledShop, tondo: Tondo) -> None:
@@ -233,4 +234,4 @@ def test_mistakes_are_reported_by_plan_and_train(shop: LabeledShop, tondo: Tondo
         shop.train()
     outcome = "f.count().where(f.col('kind').is_in(['food', 'Toys'])) > 0"
     shop.define(f"purchases, label=label({outcome})")
-    assert any("'Toys'" in remark for remark in shop.train()["remarks"])
+    assert any("'Toys'" in remark for remark in finding_texts(shop.train()))

@@ -11,6 +11,7 @@ import pandas as pd
 import pytest
 
 from tondo.app.client.local import local_store
+from tests.support.findings.texts import finding_texts
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.runs.commands.training import format_training_result
@@ -173,7 +174,7 @@ def test_without_the_gate_a_worse_probability_is_only_a_warning(river: River) ->
     run = river.train(_walks(), 'metric="logloss"', spine)
     assert run["promotable"]
     assert run["naive"]["value"] < 0.25  # a bare 0 or 1 would be far worse
-    assert "is clearly worse than the last known label" in " ".join(run["remarks"])
+    assert "is clearly worse than the last known label" in " ".join(finding_texts(run))
 
 
 @pytest.mark.parametrize(
@@ -187,7 +188,7 @@ def test_without_the_gate_a_worse_probability_is_only_a_warning(river: River) ->
 def test_a_rule_that_may_be_unfair_is_skipped(river: River, options: str, reason: str) -> None:
     run = river.train(_walks(), options)
     assert (run["promotable"], run["naive"]["rule"]) == (True, "a constant prediction")
-    assert reason in " ".join(run["remarks"])
+    assert reason in " ".join(finding_texts(run))
 
 
 @pytest.mark.parametrize("label", ["level", "is_high"])

@@ -11,6 +11,7 @@ import tondo.features as f
 from tests.support.app.online_jobs import PAIR, SOURCE, VIEW, nothing
 from tests.support.features.function_streams import Switch
 from tests.support.features.online_commands import installation
+from tests.support.findings.texts import finding_texts
 from tests.support.logged import logged
 from tests.unit.conftest import create_table
 from tondo import open as open_store
@@ -151,7 +152,7 @@ def test_the_check_and_its_alert_name_the_function(tmp_path):
     Path(rate_path).write_text("3")
     result = check_consistency(platform, platform.library(), "s", nothing)
     assert (result["values"], result["mismatches"]) == (2, 1)
-    assert "function 'convert'" in result["remarks"][0]
+    assert "function 'convert'" in finding_texts(result)[0]
     assert "function 'convert'" in next(skew_alerts(platform)).text
 
     Path(rate_path).unlink()

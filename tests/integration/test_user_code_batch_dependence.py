@@ -89,4 +89,4 @@ def test_size_limit_is_suggested_only_if_no_function_failed() -> None:
     causes = {"v:y": (function_failure_cause("g"), SizeLimit("more than 10,000 distinct values"))}
     for name in ("g", "other"):
         (remark,) = error_remarks(causes, {"v:y": 1}, "1 row", failures={name: RowFailure("")})
-        assert ("distinct values" in remark) == (name == "other")
+        assert ("distinct values" in str(remark)) == (name == "other")

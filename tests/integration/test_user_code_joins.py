@@ -83,7 +83,7 @@ def spine_of(notes: list[Any]) -> pa.Table:
 
 
 def assert_explains_failure(remarks: Any) -> None:
-    text = "\n".join(remarks)
+    text = "\n".join(map(str, remarks))
     assert "raised ValueError: invalid literal for int() with base 10: 'bad'" in text
     assert "function parse" in text
     assert "int(text)" in text

@@ -19,6 +19,7 @@ from tests.support.app.code_project import (
     project,
 )
 from tests.support.app.model_import import MODEL, payments
+from tests.support.findings.texts import finding_texts
 from tests.support.training.learnable_flights import flights_model
 from tondo import features as f
 from tondo.app.access.roles import Identity, Role
@@ -193,5 +194,5 @@ def test_runs_and_scheduled_loads_keep_no_traceback(
     run = client.train("shop.fraud", project=project, local=True)
     monkeypatch.setattr(entry_point, "is_background", True)
     for result in (run, client.materialize(view.name, full=True)):
-        assert "a failure of the function convert" in str(result["remarks"])
+        assert "a failure of the function convert" in str(finding_texts(result))
         assert "PRIVATE" not in str({**result})

@@ -9,6 +9,7 @@ import pytest
 
 import tondo
 import tondo.features as f
+from tests.support.findings.texts import finding_texts
 from tondo.app.projects.service import function_trials
 from tondo.app.projects.service.loading.execution import run_file
 from tondo.app.row_values import redact_all_values
@@ -100,7 +101,7 @@ def test_an_applied_function_that_fails_on_new_rows_gets_a_warning(store, projec
     folder = project(RANDOM_FOR_SKUS(""), ON_EVENTS("f.sum(g(text))"))
     store.apply(folder)
     ingest(store)
-    assert "not deterministic" in " ".join(store.apply(folder)["warnings"])
+    assert "not deterministic" in " ".join(finding_texts(store.apply(folder)))
 
 
 @pytest.mark.parametrize(
@@ -126,10 +127,10 @@ def test_a_clean_trial_is_not_repeated(store, project, monkeypatch):
 
 def test_an_unpinned_library_is_named_with_a_hint_that_works(store, project):
     code = "@f.function({})\ndef g(x: float) -> str: return yaml.safe_dump(x)".format
-    (warning,) = store.plan(project(code(""), ON_REQUESTS("g(x)")))["warnings"]
+    (warning,) = finding_texts(store.plan(project(code(""), ON_REQUESTS("g(x)"))))
     option = warning.partition("Add ")[2].rstrip(".")
     assert "pyyaml==" in option
-    assert store.plan(project(code(option), ON_REQUESTS("g(x)")))["warnings"] == []
+    assert finding_texts(store.plan(project(code(option), ON_REQUESTS("g(x)")))) == []
 
 
 def test_a_draft_is_tried_before_it_is_joined(store, project):
@@ -153,20 +154,20 @@ def test_an_edit_that_the_capture_misses_is_found_by_a_direct_call(store, projec
 
 def test_a_variable_that_is_reassigned_later_is_not_a_difference(store, project):
     code = "K = 1\n@f.function\ndef g(x: float) -> float: return K * x"
-    assert store.plan(project(code, ON_REQUESTS("g(x)") + "\nK = 2"))["warnings"] == []
+    assert finding_texts(store.plan(project(code, ON_REQUESTS("g(x)") + "\nK = 2"))) == []
 
 
 def test_an_original_that_hangs_is_skipped(store, project, monkeypatch):
     monkeypatch.setattr("tondo.features.user_code.direct_calls._GRACE_S", 0.1)
     code = "import sys\n@f.function\ndef g(x: float) -> float:\n"
     code += " while 'tondo' in sys.modules: time.sleep(1)\n return x"
-    assert store.plan(project(code, ON_REQUESTS("g(x)")))["warnings"] == []
+    assert finding_texts(store.plan(project(code, ON_REQUESTS("g(x)")))) == []
 
 
 def test_optional_files_and_variables_get_warnings(store, project):
     code = "import os, pathlib\n@f.function\ndef g(x: float) -> str:\n"
     code += " return os.getenv('SHOP_RATE', '1') * pathlib.Path('rate.txt').exists()"
-    files, variables = store.plan(project(code, ON_REQUESTS("g(x)")))["warnings"]
+    files, variables = finding_texts(store.plan(project(code, ON_REQUESTS("g(x)"))))
     assert "'rate.txt'" in files
     assert "'SHOP_RATE'" in variables
 
@@ -185,7 +186,7 @@ def test_generated_rows_count_only_if_they_depend_on_their_batch(store, project)
     code = (
         "@f.function(batch=True)\ndef g(s: list[str]) -> list[int]: return [{} for t in s]".format
     )
-    assert not store.plan(project(code("int(t[3:])"), ON_REQUESTS("g(text)")))["warnings"]
+    assert not finding_texts(store.plan(project(code("int(t[3:])"), ON_REQUESTS("g(text)"))))
     with pytest.raises(f.DefinitionError, match="depends on its batch"):
         store.plan(project(code("ord(s[0][0])"), ON_REQUESTS("g(text)")))
 
@@ -199,7 +200,7 @@ def test_a_spine_is_tried_and_an_applied_function_only_gets_a_warning(store, pro
         store.join(spine, draft)
     store.apply(folder)
     store.join(spine, draft)
-    assert "not deterministic" in "\n".join(reported)
+    assert "not deterministic" in "\n".join(map(str, reported))
 
 
 def test_a_join_stops_if_a_row_that_the_trial_missed_depends_on_its_batch(store, project):
@@ -218,7 +219,7 @@ def test_rows_that_the_caller_may_not_read_are_not_tried(store, project, monkeyp
     store.apply(project())
     ingest(store)
     monkeypatch.setattr(function_trials, "check_source_readable", forbid)
-    assert not store.plan(project(RANDOM_FOR_SKUS(""), ON_REQUESTS("g(text)")))["warnings"]
+    assert not finding_texts(store.plan(project(RANDOM_FOR_SKUS(""), ON_REQUESTS("g(text)"))))
 
 
 def test_old_markers_are_pruned(store, project, tmp_path):

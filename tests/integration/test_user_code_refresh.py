@@ -115,7 +115,8 @@ def test_a_function_that_fails_for_every_row_replaces_no_version(tmp_path: Path)
     def reload(limit: int) -> tuple[str, ...]:
         Path(path).write_text(str(limit))
         cut = table.cut
-        return materialize(table.view, table.lake, table.store, cut, now=cut, full=True).remarks
+        outcome = materialize(table.view, table.lake, table.store, cut, now=cut, full=True)
+        return [*map(str, outcome.remarks)]
 
     Path(path).write_text("30")
     table = Table(total=f.sum(checked(N)))
@@ -141,5 +142,5 @@ def test_features_that_never_recover_from_a_failure_get_a_warning(tmp_path: Path
     table.refresh(1, 2, 3)
     assert [value is None for value in table.values()] == [True, True, False, False]
     oldest, newest = draft_warnings([table.view])
-    assert "oldest has no window" in oldest
-    assert ".over(events(1))" in newest
+    assert "oldest has no window" in str(oldest)
+    assert ".over(events(1))" in str(newest)

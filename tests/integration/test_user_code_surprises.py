@@ -11,6 +11,7 @@ import pytest
 
 import tondo
 import tondo.features as f
+from tests.support.findings.texts import finding_texts
 from tondo.features.errors import TondoError
 from tondo.features.user_code.capture import capture
 
@@ -55,7 +56,7 @@ def plan(store, folder, monkeypatch):
     def warnings(code, usage="g(x)"):
         (folder / "definitions.py").write_text(PROJECT.format(code, usage))
         importlib.invalidate_caches()
-        return "\n".join(store.plan(folder)["warnings"])
+        return "\n".join(finding_texts(store.plan(folder)))
 
     return warnings
 

@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 
 from tests.support.app.backtest_shop import DELAYED, FAMILY, ROLLING, BacktestShop, Row, sale_rows
 from tests.support.app.labeled_shop import day
+from tests.support.findings.texts import finding_texts
 
 pytestmark = pytest.mark.thorough
 _WINDOW = "within=f.days(4), wait=f.days(1), on=buyer"
@@ -183,9 +184,9 @@ def test_dates_are_midnight_in_the_zone_of_the_rows(tmp_path: Path) -> None:
 def test_rewritten_history_gets_a_warning(tmp_path: Path) -> None:
     shop = _create_shop(tmp_path, "delay", _history(0))
     before = shop.backtest(56, 63)
-    assert "tiers has no event times" in str(before["warnings"])
-    assert "--replace" not in str(before["warnings"])
+    assert "tiers has no event times" in str(finding_texts(before))
+    assert "--replace" not in str(finding_texts(before))
     shop.load("sales", sale_rows(60, 61, 30, seed=1), replace=f"{day(60):%F}")
     after = shop.backtest(56, 63)
     assert after["periods"][0]["model"] == before["periods"][0]["model"]
-    assert "lake.sales were corrected with --replace" in str(after["warnings"])
+    assert "lake.sales were corrected with --replace" in str(finding_texts(after))

@@ -173,7 +173,7 @@ class Loads(RuleBasedStateMachine):
             differing = [row for row in valid if row.id in ids and row not in self.stored]
             added = [row for row in valid if row.id not in ids]
             assert report.conflicting == len(differing)
-            assert not differing or "from the stored row" in " ".join(report.remarks)
+            assert not differing or "from the stored row" in " ".join(map(str, report.remarks))
         assert report.rows == len(added)
         self.stored += added
         keys = {row.key for row in added} if self.kind == "facts" else set()
@@ -195,7 +195,7 @@ class Loads(RuleBasedStateMachine):
 
     def _check_skipped(self, report: IngestReport, skipped: set[File], files: set[File]) -> None:
         """A skipped file is in the table as it would be read now, or the load says otherwise."""
-        remarks = " ".join(report.remarks)
+        remarks = " ".join(map(str, report.remarks))
         for file in skipped:
             if self._valid([file]) and self.overrides[file] - files:
                 assert "loaded before, but" in remarks
@@ -287,5 +287,5 @@ def test_a_new_file_of_facts_with_old_content_is_not_skipped_silently() -> None:
     for number, value in enumerate((1, 2, 1)):
         loads.write(number, File((Row(None, "a", value, "p"),)))
         report = ingest(loads.lake, loads.source, [loads.folder])
-        assert any("--again" in remark for remark in report.remarks) == (number == 2)
+        assert any("--again" in str(remark) for remark in report.remarks) == (number == 2)
     loads.teardown()

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.support.app.installation import installed, wait_until
+from tests.support.findings.texts import finding_texts
 from tests.unit.conftest import PROJECT
 from tondo.features.offline.iceberg import IcebergLake
 
@@ -51,7 +52,7 @@ def test_replacements_and_new_event_ids_reach_the_stream(tmp_path):
         wait_until(lambda: send("wrong", 1, day=1), 180, "events are accepted")
         result = replace_first_day()
         assert result["replaced"] == 1
-        assert any("remembers the ids" in remark for remark in result["remarks"])
+        assert any("remembers the ids" in remark for remark in finding_texts(result))
 
         assert send("order", 20, day=2)
         apply(["id", "x"])

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.support.app.installation import assert_eventually, installed, wait_until
+from tests.support.findings.texts import finding_texts
 from tests.unit.conftest import PROJECT
 
 pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(900)]
@@ -48,7 +49,7 @@ def test_an_outage_is_reported_and_the_view_catches_up(tmp_path):
         broken.touch()
         result = platform.data("features", "ingest", "taps", "new.csv", "--stream")
         assert result["rows"] == 2
-        assert "is behind its stream" in str(result["remarks"])
+        assert "is behind its stream" in str(finding_texts(result))
         api = platform.api
         assert_eventually(lambda: "no model" in str([*api.alerts()]), 180, "the alert")
         assert "is held back" in str([*api.status()])

@@ -58,7 +58,7 @@ def run_backtest(
         "periods": [period.result for period in periods],
         "summary": means,
         "conclusion": summary.conclude(model.metric, every, means),
-        "warnings": [],
+        "findings": [],
         "resumed_folds": fitter.cached_count,
         "on_ray": False,
         "seconds": time.perf_counter() - start_time,

@@ -1,6 +1,6 @@
 """The result of a backtest. Times are RFC 3339 in UTC, and ranges exclude their end."""
 
-from typing import Literal, NotRequired
+from typing import Literal
 
 from typing_extensions import TypedDict
 
@@ -97,8 +97,7 @@ class BacktestResult(TypedDict):
     periods: list[BacktestPeriod]
     summary: BacktestSummary
     conclusion: str  # a sentence about the gain from retraining
-    warnings: list[str]
-    findings: NotRequired[list[FindingData]]
+    findings: list[FindingData]
     resumed_folds: int
     on_ray: bool
     seconds: float

@@ -79,7 +79,6 @@ def measured(model: CanvasModel, dataset: Dataset, package: Package) -> PageMeas
             package, runtime, splits["test"].matrix, test_outcomes, model.metric
         ),
         "unit": raw_output_unit(package),
-        "remarks": [],
         "findings": [],
         **output_sections(test_outcomes, answer),
     }

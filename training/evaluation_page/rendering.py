@@ -9,6 +9,7 @@ from typing import Final
 
 import jinja2
 
+from tondo.features.findings.results import read_findings
 from tondo.features.values.timestamps import from_epoch_micros
 from tondo.training.evaluation_page.drawing import describe_metric, learning_charts, output_charts
 from tondo.training.evaluation_page.numbers import check_format, sort_by_importance
@@ -32,6 +33,7 @@ def render(page_data: PageNumbers, version: ModelVersion, costs: Costs | None = 
     title = describe_metric(page_data["metric"])[0]
     page = {
         **page_data,
+        "remarks": [*map(str, read_findings(page_data))],
         "version": version,
         "metric_title": title,
         "primary": version.primary,

@@ -84,8 +84,7 @@ class PageMeasurements(AnswerSections):
     features: list[FeatureImportance]
     resampled: NotRequired[list[str]]  # the key of the entities that intervals resample
     unit: str
-    remarks: list[str]
-    findings: NotRequired[list[FindingData]]
+    findings: list[FindingData]
 
 
 class RowLayout(TypedDict):

@@ -88,7 +88,7 @@ def split_with_gaps(model: CanvasModel, spine: LabeledSpine) -> tuple[CanvasMode
         raise NoRows(
             f"{model.family}: no row of {model.spine.place} has a complete label"
             + _needed_history(model, model.spine.delay),
-            " ".join(spine.messages)
+            " ".join(map(str, spine.messages))
             or "Check for an empty table, a null label, or a where= filter that matches no rows.",
         )
     if isinstance(split, RandomSplit):
@@ -197,7 +197,7 @@ def _empty_period_error(
     return BadInput(
         f"{model.family}: the {name} period, from {format_time(start)} to {format_time(end)}, has "
         "no rows with a complete label" + (_needed_history(model, gap) if end <= first else ""),
-        " ".join((hint, *spine.messages)),
+        " ".join((hint, *map(str, spine.messages))),
     )
 
 

@@ -20,8 +20,7 @@ class JoinSummary(TypedDict):
     seconds: float
     snapshots: dict[str, int]
     asOf: str | None
-    remarks: list[str]
-    findings: NotRequired[list[FindingData]]
+    findings: list[FindingData]
 
 
 class SplitByEntity(TypedDict):
@@ -63,8 +62,7 @@ class TrainingSetRecord(TypedDict):
 class CreatedTrainingSet(TrainingSetRecord):
     """A new training set's metadata, with any data quality warnings in ``remarks``."""
 
-    remarks: list[str]
-    findings: NotRequired[list[FindingData]]
+    findings: list[FindingData]
 
 
 RebuildOutcome = Literal["bit-equal", "erased", "gone", "different"]

@@ -23,7 +23,6 @@ class MaterializedVersion(TypedDict):
     version: int
     cut: int
     keys: int
-    remarks: NotRequired[list[str]]
     findings: NotRequired[list[FindingData]]
     earlierThan: NotRequired[int]
     leftOut: NotRequired[int]
@@ -66,5 +65,4 @@ class OnlineValues(TypedDict):
     degradation: NotRequired[PredictionDegradation]
     provenance: NotRequired[dict[str, ServedProvenance]]
     offline: NotRequired[OfflineRead]
-    remarks: NotRequired[list[str]]
     findings: NotRequired[list[FindingData]]

@@ -50,7 +50,6 @@ class ComputedStatistics(_Statistics):
     view: str
     fingerprint: str
     snapshot: int
-    remarks: NotRequired[list[str]]
     findings: NotRequired[list[FindingData]]
 
 

@@ -333,7 +333,7 @@ def _ingest_result(report: IngestReport, doubled: int = 0) -> IngestResult:
         "skipped": list(report.skipped),
         "ignored": list(report.ignored),
         "leftOut": dict(report.left_out),
-        "remarks": [],
+        "findings": [],
     }
     result = with_findings(result, report.remarks)
     if report.conflicting:

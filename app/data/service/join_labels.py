@@ -165,7 +165,7 @@ def _label_remarks(
     remarks = [*label.remarks, *report.notes(), *report.warnings()]
     if splits is not None and report.mature < report.rows:
         if not report.mature:
-            raise BadInput("no row has a complete label", " ".join(remarks))
+            raise BadInput("no row has a complete label", " ".join(map(str, remarks)))
         count = format_row_count(report.rows - report.mature)
         remarks.append(
             Finding(

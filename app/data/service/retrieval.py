@@ -133,7 +133,6 @@ def join(
         "seconds": report.seconds,
         "snapshots": snapshots,
         "asOf": None if options.as_of is None else format_time(options.as_of),
-        "remarks": [],
         "findings": [],
     }
     return with_findings(result, findings)
@@ -332,7 +331,6 @@ def create_set(
     record_origin(Path(training_set.folder), _label_origin(options))
     result: CreatedTrainingSet = {
         **training_set_record(training_set),
-        "remarks": [],
         "findings": [],
     }
     return with_findings(result, findings)

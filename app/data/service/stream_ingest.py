@@ -121,7 +121,7 @@ def ingest_stream(
         "skipped": list(report.skipped),
         "ignored": list(skipped_columns),
         "leftOut": dict(skipped_columns),
-        "remarks": [],
+        "findings": [],
     }
     result = with_findings(result, [*report.remarks, *(conflict_warnings if report.rows else ())])
     if any(map(event_functions, platform.active_definitions().views_for_source(source))):

@@ -240,6 +240,6 @@ def _to_result(report: DeriveReport) -> DerivedTable:
         "inputs": dict(report.inputs),
         "check": check.status if check else "skipped" if has_run else None,
         "checkSummary": check.summary if check else "leak check SKIPPED" if has_run else "",
-        "remarks": [],
+        "findings": [],
         "toMaterialize": [],
     }

@@ -88,7 +88,7 @@ def search_index(
         "features": page.rows,
         "total": page.total,
         "meant": "",
-        "remarks": [],
+        "findings": [],
     }
     if page.total:
         return result

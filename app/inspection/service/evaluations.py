@@ -5,6 +5,7 @@ from __future__ import annotations
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.inspection.results import InputImportance, SegmentMetrics, VersionEvaluation
 from tondo.app.installation.compose import Platform
+from tondo.features.findings.results import convert_stored
 from tondo.training.evaluation_page.numbers import check_format, sort_by_importance
 from tondo.training.evaluation_page.results import PageNumbers, SegmentSize
 from tondo.training.gallery import ModelVersion
@@ -23,7 +24,7 @@ def read_evaluation(platform: Platform, version: ModelVersion) -> PageNumbers:
         raise NotFound(message, "Train the model again.")
     page: PageNumbers = read_json(platform.artifacts().path(version.evaluation))
     check_format(page, version.name)
-    return page
+    return convert_stored(page)
 
 
 def describe_evaluation(platform: Platform, version: ModelVersion) -> VersionEvaluation:

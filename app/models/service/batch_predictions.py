@@ -265,7 +265,7 @@ def _write_predictions(
         "digest": model.digest,
         "run": run_id,
         "snapshots": snapshots,
-        "remarks": [],
+        "findings": [],
     }
     return with_findings(result, findings)
 

@@ -117,7 +117,6 @@ def describe(platform: Platform, gallery: Gallery, version: ModelVersion) -> Mod
     costs = prediction_costs(version, platform.settings.training)
     extras: ModelExtras = {}
     if remarks := evaluation_findings(platform, version):
-        extras["trainingRemarks"] = [*map(str, remarks)]
         extras["trainingFindings"] = [each.data() for each in remarks]
     if tables := _changed_tables(platform, version):
         extras["changedTables"] = tables

@@ -51,7 +51,6 @@ class ConsistencyCheck(TypedDict):
     columns: list[ColumnConsistency]
     left_out: NotRequired[int]
     unchecked: NotRequired[list[str]]
-    remarks: NotRequired[list[str]]
     findings: NotRequired[list[FindingData]]
 
 

@@ -241,7 +241,7 @@ def diff_resources(
     changes = diff_planned_changes(change_set["changes"], current_resources, resources)
     result: ProjectDiff = {
         "changes": with_code_diffs(platform, resources, changes),
-        "warnings": [],
+        "findings": [],
         "position": change_set["position"],
     }
     return with_findings(result, read_findings(change_set))

@@ -131,7 +131,7 @@ class _Trials:
                     refusal.hint,
                 )
             for each in (*report.refusals, *report.warnings):
-                if not any(warning.endswith(each) for warning in self.warnings):
+                if not any(str(warning).endswith(str(each)) for warning in self.warnings):
                     self.warnings.append(each.about(spec.name, f"{site.label}: "))
 
     @cached_property

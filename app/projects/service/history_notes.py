@@ -48,10 +48,10 @@ def with_history_notes(
             if isinstance(view, FeatureView) and view.source.derived is not None:
                 pass  # the stored rows may be about to be recomputed
             elif isinstance(view, FeatureView) and view.source.table in tables:
-                notes += _view_notes(platform, view)
+                notes += map(str, _view_notes(platform, view))
             elif isinstance(view, FeatureView) and view.source.at and view.source.schema:
                 with suppress(TondoError, ModuleNotFoundError):  # reported at read time
-                    notes += _view_notes(platform, view)
+                    notes += map(str, _view_notes(platform, view))
         elif change["kind"] == "Source" and change["action"] not in (CREATE, "unchanged"):
             notes += _new_column_notes(platform, sources.get(change["name"]))
         changes.append({**change, "consequences": [*change["consequences"], *notes]})
@@ -154,7 +154,7 @@ def _new_column_notes(platform: Platform, resource: Resource | None) -> Iterator
             )
 
 
-def _view_notes(platform: Platform, view: FeatureView) -> Iterator[str]:
+def _view_notes(platform: Platform, view: FeatureView) -> Iterator[Finding]:
     # Imported lazily so that plans without tables don't load the Parquet libraries.
     from tondo.features.offline.checks.column_history import missing_history_remarks
     from tondo.features.offline.checks.load_review import added_rows_reader, review_facts

@@ -264,7 +264,7 @@ class RowSource:
             "digest": training_set.digest,
         }
         if self.spine is not None:
-            record["notes"] = self.spine.messages
+            record["notes"] = tuple(map(str, self.spine.messages))
         return TrainingFrame(plan, (training_set.path,), record)
 
     def _record_origins(self, folder: Path, names: Iterable[str]) -> None:

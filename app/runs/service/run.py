@@ -300,7 +300,7 @@ class Run:
             model, spine = split_with_gaps(self.model, spine)
         with pin_snapshots(self.platform.lake(), spine.snapshots):
             result = replace(run, model=model, spine=spine)._train_and_evaluate()
-        if "remarks" in result:
+        if "findings" in result:
             result = set_findings(result, [*spine.messages, *read_findings(result)])
         return result
 

@@ -63,7 +63,7 @@ def registered_result(
         "plot": str(result.plot) if result.plot else "",
         "noPlot": result.no_plot,
         "cached": [step.name for step in result.steps if step.cached],
-        "remarks": [],
+        "findings": [],
         "toMaterialize": views_to_materialize,
         "inputs": digest,
     }
@@ -86,7 +86,7 @@ def run_trial(
         "why": reason,
         "trainingSeconds": 0.0 if train_output is None else train_output.value.seconds,
         "cached": [step.name for step in stepper.done if step.cached],
-        "remarks": [],
+        "findings": [],
     }
     return with_findings(result, stepper.remarks)
 
@@ -115,7 +115,7 @@ def unregistered_result(
         "plot": "",
         "noPlot": "",
         "cached": [],
-        "remarks": [],
+        "findings": [],
         "toMaterialize": [],
     }
 

@@ -46,7 +46,7 @@ from tondo.app.runs.service.run_folder import (
 from tondo.app.times import format_time
 from tondo.features.durations import SECOND
 from tondo.features.findings import Finding
-from tondo.features.findings.results import read_findings
+from tondo.features.findings.results import convert_stored, read_findings
 from tondo.training.gallery import Gallery, ModelVersion
 
 _CANCEL_TIMEOUT_S, _POLL_INTERVAL_S = 60.0, 0.25
@@ -128,7 +128,9 @@ def evaluation_findings(platform: Platform, version: ModelVersion) -> list[Findi
 
 def load_training_result(folder: Path) -> TrainingResult:
     """Reads a run's result file. Raises FileNotFoundError if the run did not succeed."""
-    result: TrainingResult = read_result(folder)
+    result: TrainingResult = convert_stored(read_result(folder))
+    if "backtest" in result:
+        result["backtest"] = convert_stored(result["backtest"])
     return result
 
 

@@ -77,7 +77,7 @@ def build_served_frame(
     snapshots |= {name: lake.describe(name).snapshot or 0 for name in tables}
     record: dict[str, Any] = {"snapshots": snapshots, "digest": file_digest(path)}
     if labeled_spine is not None:
-        record["notes"] = labeled_spine.messages
+        record["notes"] = tuple(map(str, labeled_spine.messages))
     return TrainingFrame(plan, (path,), record)
 
 

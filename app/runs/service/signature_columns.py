@@ -52,7 +52,7 @@ def with_signature_check(model: CanvasModel, names: Sequence[str]) -> CanvasMode
             f"columns {join_names(input_names)} by position",
         )
         if any(column in signature_names for column in input_names):
-            raise BadInput(message, "Declare the signature's columns as columns= in model.py.")
+            raise BadInput(str(message), "Declare the signature's columns as columns= in model.py.")
         return fitted_model.with_remarks(message)
 
     return replace(model, train=train_and_check)

@@ -13,6 +13,7 @@ from tondo.app.replay.results import ReplayReport
 from tondo.app.replay.service import reports as replay_reports
 from tondo.app.times import format_time
 from tondo.features.durations import DAY
+from tondo.features.findings import Finding
 from tondo.training.backtest.results import BacktestResult
 from tondo.training.comparison.results import ReplayComparison
 from tondo.training.package.answer import Answer
@@ -119,7 +120,7 @@ def build_backtest(
         "periods": periods,
         "summary": scores(0.8, 0.03, scored > 0) | {"periods": scored, "rows": 2_000 * scored},
         "conclusion": "Retraining every 7d improves AUC by 0.03.",
-        "warnings": [f"{text} has late events."] if gaps else [],
+        "findings": [Finding("old-data", f"{text} has late events.").data()] if gaps else [],
         "resumed_folds": 0,
         "on_ray": False,
         "seconds": 1.0,

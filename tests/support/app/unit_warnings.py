@@ -15,4 +15,4 @@ def resources(*definitions: Any) -> list[Resource]:
 
 def unit_warnings(before: list[Resource], after: list[Resource], *hidden: str) -> list[str]:
     """The warnings of a plan from one state to another."""
-    return list(UnitChecker(before, after).warnings(hidden))
+    return [*map(str, UnitChecker(before, after).warnings(hidden))]

@@ -136,7 +136,7 @@ class Shop:
         """Asserts that the table passes, or that its notes or its error match a pattern."""
         try:
             report = self.check(source, **options)
-            verdict = " ".join([report.summary, *report.notes])
+            verdict = " ".join(map(str, [report.summary, *report.notes]))
         except BadInput as refusal:
             verdict = str(refusal)
         assert re.search(error or "^leak check passed", verdict.splitlines()[0]), verdict

@@ -8,6 +8,7 @@ import yaml
 
 import tondo.features as f
 from tests.support.findings.cases import case, day, resource, row
+from tests.support.findings.texts import finding_texts
 from tondo.app.projects.service import function_trials
 from tondo.features.findings import Finding
 from tondo.features.findings.results import read_findings, with_findings
@@ -206,7 +207,7 @@ def unknown_name(lab):
 @case
 def uncategorized(lab):
     result = with_findings({}, [Finding("old-data", "old")])
-    return read_findings(lab({"remarks": result["remarks"]}, result))
+    return read_findings(lab({"remarks": finding_texts(result)}, result))
 
 
 @case

@@ -37,7 +37,7 @@ def test_code_that_needs_declared_types_gets_a_warning(tmp_path: Path, is_conver
     package = package_of(tmp_path, result)
     remarks = declared_type_remarks(package, package.prepare_table(package.samples()))
     expected = [] if is_converted else ["leg__evening", "carrier_delay__flights_3h"]
-    assert [remark.split()[2] for remark in remarks] == expected
+    assert [str(remark).split()[2] for remark in remarks] == expected
 
 
 @pytest.mark.thorough
@@ -62,10 +62,10 @@ def test_unnamed_quantiles_that_cross_or_are_missing(tmp_path: Path) -> None:
     low, high = frame.carrier_delay__mean_3h, frame.carrier_delay__flights_3h
     with closing(package.open_runtime()) as runtime:
         assert np.isnan(runtime.predict(rows)).all(axis=1).sum() == low.isna().sum() > 0
-        assert f" {(low > high).sum()} of " in next(
-            quantile_crossing_remarks(runtime, LEVELS, rows)
+        assert f" {(low > high).sum()} of " in str(
+            next(quantile_crossing_remarks(runtime, LEVELS, rows))
         )
-        assert "assumed to be 0.1, 0.9" in next(unnamed_result_remarks(package, runtime))
+        assert "assumed to be 0.1, 0.9" in str(next(unnamed_result_remarks(package, runtime)))
 
 
 @pytest.mark.parametrize("loss", ["quantile", "squared_error"])
@@ -77,7 +77,7 @@ def test_a_single_quantile_is_imported(tmp_path: Path, loss: str) -> None:
     context, dataset, options = prepared(case, tmp_path)
     dataset = replace(dataset, answer=Answer("quantiles", ("0.9",)))
     fitted = import_pickle_in_process(case.file, dataset, options)
-    assert ("assumed to be 0.9" in "; ".join(fitted.remarks)) == (loss != "quantile")
+    assert ("assumed to be 0.9" in "; ".join(map(str, fitted.remarks))) == (loss != "quantile")
     assert steps.assemble(context, dataset, fitted).manifest.answer == dataset.answer
 
 

@@ -29,13 +29,13 @@ def test_the_log_loss_of_classes_is_that_of_scikit_learn():
     random = np.random.default_rng(0)
     labels, scores = random.integers(0, 4, 2_000), softmax(random.normal(0, 1, (2_000, 4)), axis=1)
     [remark] = calibration_remarks(labels.astype(float), scores)
-    assert f"{log_loss(labels, scores):.4f}" in remark
+    assert f"{log_loss(labels, scores):.4f}" in str(remark)
 
 
 def test_a_label_that_float32_flattens_gets_a_remark():
     """Seconds since 1970 are 128 apart in float32."""
     spread = np.random.default_rng(0).normal(0, 20, 500)
-    assert "float32" in label_precision_warning(1.7e9 + spread)
+    assert "float32" in str(label_precision_warning(1.7e9 + spread))
     assert not any(map(label_precision_warning, (spread, 1.7e9 + spread * 1e6, np.full(9, 1.7e9))))
 
 
@@ -44,5 +44,5 @@ def test_a_small_target_that_is_worse_than_a_constant_is_named():
     labels = np.random.default_rng(0).normal(0, (1, 1_000), (500, 2))
     scores, means = labels * (-1, 0.9), labels.mean(axis=0)
     [remark] = weak_target_remarks(("small", "large"), labels, scores, "a constant", means)
-    assert "target small" in remark
-    assert f"versus {labels[:, 0].std():.4g} for a constant" in remark
+    assert "target small" in str(remark)
+    assert f"versus {labels[:, 0].std():.4g} for a constant" in str(remark)

@@ -9,6 +9,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
+from tests.support.findings.texts import finding_texts
 from tests.support.training.evaluation_page import numbers_of
 from tests.support.training.learnable_flights import flights_frame
 from tests.support.training.learnt import learnt
@@ -88,7 +89,7 @@ def test_suspicious_features_and_periods_are_named(tmp_path: Path) -> None:
         "carrier_delay__flights_3h": pa.array(np.full(ROWS, 7)),
     }.items():
         frame = frame.set_column(frame.column_names.index(name), name, values)
-    found = numbers_of(learnt(tmp_path, frame, answer="classes"))["remarks"]
+    found = finding_texts(numbers_of(learnt(tmp_path, frame, answer="classes")))
     assert [remark.partition(" alone")[0] for remark in found if "alone" in remark] == [
         "leg:distance"
     ]

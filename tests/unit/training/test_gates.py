@@ -149,7 +149,7 @@ def test_a_champion_that_collapses_is_remarked_on(
 ) -> None:
     """That is a sign of a changed label, which an ordinary decline is not."""
     remark = decline_remark(metric, {metric: now}, {metric: recorded})
-    assert words in remark if words else not remark
+    assert words in str(remark) if words else not remark
 
 
 @pytest.mark.thorough
@@ -389,10 +389,10 @@ def test_a_run_reports_biased_probabilities_and_a_new_tensor_layout(tmp_path):
     champion, learned = family.champion(flights_model(columns=columns))
     reordered = dict(reversed(columns.items()))
     weighted = flights_model(columns=reordered, parameters={"scale_pos_weight": 30, "eta": 0.5})
-    remarks = " ".join(family.challenge(weighted, champion, learned).remarks)
+    remarks = " ".join(map(str, family.challenge(weighted, champion, learned).remarks))
     for text in ("predicted probabilities average", "/v2 clients"):
         assert text in remarks
-        assert text not in " ".join(champion.remarks)
+        assert text not in " ".join(map(str, champion.remarks))
 
 
 @pytest.mark.thorough
@@ -404,7 +404,7 @@ def test_a_run_reports_a_label_that_has_shifted(tmp_path, shift):
     pq.write_table(rows.set_column(2, "__label", pa.array(label)), tmp_path / "rows.parquet")
     frame = TrainingFrame(flights_plan(), (tmp_path / "rows.parquet",), {})
     result = trained(tmp_path / "run", frame, flights_model(answer="value", metric="rmse"))
-    assert ("may have shifted" in " ".join(result.remarks)) == bool(shift)
+    assert ("may have shifted" in " ".join(map(str, result.remarks))) == bool(shift)
 
 
 def test_a_few_decisive_test_rows_are_pointed_out():
@@ -412,5 +412,5 @@ def test_a_few_decisive_test_rows_are_pointed_out():
     labels = np.random.default_rng(0).normal(size=2_000)
     assert not [*noisy_metric_remarks("value", labels)]
     assert not [*noisy_metric_remarks("probability", labels > 2)]
-    assert "only 2 test row" in next(noisy_metric_remarks("probability", np.arange(2_000) < 2))
-    assert "accounts for 100%" in next(noisy_metric_remarks("value", np.append(labels, 999)))
+    assert "only 2 test row" in str(next(noisy_metric_remarks("probability", np.arange(2_000) < 2)))
+    assert "accounts for 100%" in str(next(noisy_metric_remarks("value", np.append(labels, 999))))

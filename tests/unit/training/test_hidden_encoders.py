@@ -54,6 +54,6 @@ def test_the_same_spelling_is_accepted(tmp_path):
     """Without a remark on spelling."""
     case = case_of(opaque_model(OWN[["zone"]]), tmp_path / "m.joblib", ["zone"], "value")
     _, dataset, options = prepared(case, tmp_path)
-    remark = "; ".join(import_pickle_in_process(case.file, dataset, options).remarks)
+    remark = "; ".join(map(str, import_pickle_in_process(case.file, dataset, options).remarks))
     assert "spell" not in remark
     assert "formatted" not in remark

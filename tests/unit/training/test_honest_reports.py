@@ -46,7 +46,7 @@ def test_lost_differences_are_reported(start: float, step: float, is_lost: bool)
     remark = precision_loss_warning("leg:distance", column, plan, [rows])
     assert bool(remark) == is_lost
     if is_lost:
-        hint = remark.partition("columns (")[2].partition("), and")[0]
+        hint = str(remark).partition("columns (")[2].partition("), and")[0]
         columns = matrix_columns(plan, {"d": eval(hint, {"ref": ref})})
         assert len(np.unique(compile_table(plan, columns)(rows))) == 40
 
@@ -58,8 +58,8 @@ def test_merged_values_are_not_called_the_same(tmp_path: Path) -> None:
     runner.frames = {"late": TrainingFrame(flights_plan(), (tmp_path / "rows",), {})}
     with tried_here():
         remarks = runner.run(flights_model(1_000, rounds=2), "run").remarks
-    (remark,) = [each for each in remarks if "leg:distance" in each]
-    assert "30 distinct values collapse to 1" in remark
+    (remark,) = [each for each in remarks if "leg:distance" in str(each)]
+    assert "30 distinct values collapse to 1" in str(remark)
 
 
 @pytest.mark.sampled
@@ -81,4 +81,4 @@ def test_an_import_that_may_know_the_test_rows_is_held(
         result = runner.run(imported, "imported")
     assert isinstance(result.decision, Promote) == (not earlier)
     assert (f"{earlier} of 200 are at or before" in result.decision.why) == bool(earlier)
-    assert any("--learned-until" in each for each in result.remarks) == (minutes is None)
+    assert any("--learned-until" in str(each) for each in result.remarks) == (minutes is None)

@@ -312,9 +312,9 @@ def test_the_hint_suggests_no_order_of_classes() -> None:
 def test_targets_that_are_matched_by_position_are_remarked_on() -> None:
     """Nothing in a model says which output is which target."""
     assert "by position, as width, height" in "; ".join(
-        describe_served_outputs((), Answer("values", ("width", "height")))
+        map(str, describe_served_outputs((), Answer("values", ("width", "height"))))
     )
-    assert not "; ".join(describe_served_outputs((), Answer("value")))
+    assert not "; ".join(map(str, describe_served_outputs((), Answer("value"))))
 
 
 @pytest.mark.parametrize("form", ["file", "estimator", "booster"])

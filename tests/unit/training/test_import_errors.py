@@ -167,7 +167,7 @@ def test_nan_values_get_a_warning(tmp_path: Path, name: str, words: str) -> None
     package = steps.assemble(context, dataset, custom_model(rule, dataset))
     with closing(package.open_runtime()) as runtime:
         (remark,) = non_finite_prediction_remarks(dataset.for_package(package), runtime)
-    assert words in remark
+    assert words in str(remark)
 
 
 @pytest.mark.parametrize(
@@ -212,7 +212,7 @@ def import_remark(model: Any, folder: Path, fields: list[str]) -> str:
     """The remark with which a pickle is imported."""
     case = case_of(model, folder / "m.joblib", fields, "value")
     _, dataset, options = prepared(case, folder)
-    return "; ".join(import_model_file(case.file, dataset, options).remarks)
+    return "; ".join(map(str, import_model_file(case.file, dataset, options).remarks))
 
 
 def test_inputs_that_are_matched_by_position_are_listed(tmp_path: Path) -> None:

@@ -50,8 +50,10 @@ def remark_of(model: Any, file: Path, fields: list[str]) -> str:
     """The remark with which a model is imported."""
     _, dataset, options = prepared(case_of(model, file, fields, "value"), file.parent)
     if is_pickle(file):
-        return "; ".join(import_pickle_in_process(file, dataset, options).remarks)
-    return "; ".join(import_native_model(file, dataset, options, load=load_in_process).remarks)
+        return "; ".join(map(str, import_pickle_in_process(file, dataset, options).remarks))
+    return "; ".join(
+        map(str, import_native_model(file, dataset, options, load=load_in_process).remarks)
+    )
 
 
 def trees(suffix: str, rows: Any) -> Any:

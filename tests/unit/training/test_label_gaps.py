@@ -94,7 +94,7 @@ def test_no_label_reaches_into_the_next_period(split: Any, options: Any) -> None
     train, validate, test = (t["at"].to_pylist() for t in split_rows(model, spine.rows).values())
     for rows, next_start in ((train, validate[0]), (validate, test[0]), (test, END)):
         assert WINDOW <= next_start - rows[-1] < WINDOW + timedelta(days=1)
-    assert spine.notes[-1].startswith("Gaps of 14d" if split is ROLLING else "Omitted")
+    assert str(spine.notes[-1]).startswith("Gaps of 14d" if split is ROLLING else "Omitted")
     assert declared.with_settings(model.settings()).split.bounds() == model.split.bounds()
 
 
@@ -137,8 +137,8 @@ def test_the_gap_covers_most_varying_delays_and_slower_labels_are_dropped() -> N
     model, spine = split_with_gaps(declared, read(declared, rows))
     train, validate, _ = split_rows(model, spine.rows).values()
     assert max(train[KNOWN_AT].to_pylist()) <= validate["at"][0].as_py()
-    assert "Gaps of 3d" in spine.notes[1]
-    assert f"Omitted {times.count(None)} row(s) that have a label but no" in spine.remarks[0]
+    assert "Gaps of 3d" in str(spine.notes[1])
+    assert f"Omitted {times.count(None)} row(s) that have a label but no" in str(spine.remarks[0])
 
 
 @pytest.mark.parametrize("split", [ROLLING, RandomSplit("customer_id")])
@@ -152,7 +152,7 @@ def test_the_newest_rows_are_omitted_while_only_quick_outcomes_are_known(split: 
     used_times = spine.rows["at"].to_pylist()
     assert END - timedelta(days=26) < max(used_times) <= END - timedelta(days=25)
     assert len(used_times) == sum(min(used_times) <= e["at"] <= max(used_times) for e in EVENTS)
-    assert "only the quick outcomes" in spine.notes[1]
+    assert "only the quick outcomes" in str(spine.notes[1])
 
 
 def test_a_run_for_a_past_date_gets_only_the_labels_known_then() -> None:
@@ -173,7 +173,7 @@ def test_only_corrections_before_the_label_is_complete_replace_a_row() -> None:
     spine = read(model, pa.Table.from_pylist(rows))
     assert spine.rows[LABEL].to_pylist() == [2, 3, 4]
     assert spine.rows[KNOWN_AT].to_pylist() == [day(14), day(15), day(40)]
-    assert spine.remarks[0].startswith("1 row(s) of purchases were corrected")
+    assert str(spine.remarks[0]).startswith("1 row(s) of purchases were corrected")
 
 
 def test_features_that_see_a_delayed_label_are_reported() -> None:
@@ -183,7 +183,7 @@ def test_features_that_see_a_delayed_label_are_reported() -> None:
     )
     library.add(f.FeatureService("inputs", [view]))
     spine = read(define(label="amount", label_delay=WINDOW), plans=[resolve(library, "inputs")])
-    assert spine.remarks[0].startswith("v:x reads amount before")
+    assert str(spine.remarks[0]).startswith("v:x reads amount before")
 
 
 @pytest.mark.parametrize(

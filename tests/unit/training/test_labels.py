@@ -101,7 +101,7 @@ def test_a_test_period_of_one_class_is_said() -> None:
     assert isinstance(held, Hold)
     done = {"family": "shop.fraud", "version": 2, "metric": "auc", "value": None, "why": held.why}
     empty = {"promotable": False, "promoted": False, "leftOut": [], "noPlot": "", "report": "r"}
-    empty |= {"cached": [], "remarks": [], "page": ""}
+    empty |= {"cached": [], "findings": [], "page": ""}
     lines = format_training_result({**done, **empty, "baselines": {"other": None}}).splitlines()
     assert lines[0] == "shop.fraud:2  auc -"
     assert lines[1].endswith("the test period contains only one class")

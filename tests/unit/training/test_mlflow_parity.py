@@ -44,7 +44,7 @@ def check_parity(folder: Path, flavour: str, model: Any, params: Any = None, **o
             fitted = import_pickle_in_process(file, dataset, how)
         else:
             fitted = import_native_model(file, dataset, how, load=load_in_process)
-    assert "stopped early" not in "; ".join(fitted.remarks)
+    assert "stopped early" not in "; ".join(map(str, fitted.remarks))
     package = steps.assemble(context, dataset, fitted)
     expected = mlflow.pyfunc.load_model(folder / "saved").predict(ROWS.astype(float))
     answers = in_a_batch(package, table_of(ROWS, ["items"], "form__"))

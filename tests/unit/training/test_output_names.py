@@ -116,7 +116,7 @@ def test_onnx_serves_the_named_output_or_asks(tmp_path: Path) -> None:
         )
         (expected,) = onnxruntime.InferenceSession(content).run([name], {"x": rows})
         assert scores(fitted, VALUE, rows, tmp_path).tolist() == expected.ravel().tolist()
-        assert f"serving model output {name}" in "; ".join(fitted.remarks)
+        assert f"serving model output {name}" in "; ".join(map(str, fitted.remarks))
 
 
 def test_a_chosen_column_of_a_classifier_is_served_as_it_is(tmp_path: Path) -> None:
@@ -186,7 +186,7 @@ def test_targets_follow_the_output_signature(tmp_path: Path) -> None:
     )
     expected = model.predict(rows)[:, ::-1]
     np.testing.assert_allclose(scores(fitted, TARGETS, rows, tmp_path), expected, atol=1e-4)
-    assert "by position" not in "; ".join(fitted.remarks)
+    assert "by position" not in "; ".join(map(str, fitted.remarks))
     with pytest.raises(BadInput, match="outputs are a, b"):
         import_model_file(
             case.file, dataset, replace(options, logged=MlflowSettings(outputs=("a", "b")))
@@ -244,5 +244,7 @@ def test_remarks_are_about_the_column_that_they_name(tmp_path: Path) -> None:
         context, dataset, import_pickle_in_process(case.file, dataset, options)
     )
     assert not [
-        text for text in evaluation_warnings(context.model, dataset, package) if "all rows" in text
+        text
+        for text in evaluation_warnings(context.model, dataset, package)
+        if "all rows" in str(text)
     ]

@@ -76,7 +76,7 @@ def test_the_lineage_restores_both_settings(tmp_path):
 def test_an_own_train_step_gets_a_remark(tmp_path):
     """Only the default step is known to apply the settings."""
     result = _run(tmp_path, refit=True, train=steps.fit)
-    assert any(remark.startswith("refit has no effect") for remark in result.remarks)
+    assert any(str(remark).startswith("refit has no effect") for remark in result.remarks)
 
 
 @pytest.mark.thorough

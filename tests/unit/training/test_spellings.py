@@ -59,7 +59,7 @@ def test_the_printed_columns_give_the_answers_of_the_library(
     context, dataset, options = prepared(case, tmp_path)
     if fitted_on is None:
         assert f"reads {name}, but no tested value" in "; ".join(
-            import_estimator(model, dataset, options).remarks
+            map(str, import_estimator(model, dataset, options).remarks)
         )
         return
     with pytest.raises(BadInput, match="a different format") as refused:
@@ -67,8 +67,8 @@ def test_the_printed_columns_give_the_answers_of_the_library(
     columns = eval(refused.value.hint.split("columns=")[1], {"col": col, "when": when})
     dataset = make_dataset(replace(context.model, columns=columns), context.frame)
     fitted = import_estimator(model, dataset, options)
-    assert "spell" not in "; ".join(fitted.remarks)
-    assert "formatted" not in "; ".join(fitted.remarks)
+    assert "spell" not in "; ".join(map(str, fitted.remarks))
+    assert "formatted" not in "; ".join(map(str, fitted.remarks))
     rows = [fitted_on[values.index(v)] for v in dataset.validate.table[f"form__{name}"].to_pylist()]
     assert fitted.expected == pytest.approx(model.predict(pd.DataFrame({name: rows})))
 
@@ -81,7 +81,7 @@ def test_the_labels_of_bins_are_not_matched_with_a_flag(tmp_path: Path) -> None:
     model = lightgbm.LGBMRegressor(verbose=-1, n_estimators=5, n_jobs=1).fit(rows, prices)
     _, dataset, options = prepared(case, tmp_path)
     assert "price are not among the model's categories" in "; ".join(
-        import_estimator(model, dataset, options).remarks
+        map(str, import_estimator(model, dataset, options).remarks)
     )
 
 

@@ -202,7 +202,7 @@ def test_a_damaged_output_is_made_again(runner: Runner) -> None:
         file.write_bytes(content)
     stepper = run_steps(MODEL, runner.inputs(), runner.ports, "prepare")
     assert ran(stepper) == ["prepare"]
-    assert "damaged" in stepper.remarks[0]
+    assert "damaged" in str(stepper.remarks[0])
     assert runner.steps_run(MODEL, "prepare") == []
 
 
@@ -228,15 +228,15 @@ def test_a_step_that_mixes_up_the_times_is_told(runner: Runner) -> None:
         return replace(dataset, train=dataset.test)
 
     warned, quiet = (runner.run(m).remarks for m in (replace(MODEL, prepare=mixed), MODEL))
-    assert any("train rows overlap" in remark for remark in warned)
-    assert not any("overlap" in remark for remark in quiet)
+    assert any("train rows overlap" in str(remark) for remark in warned)
+    assert not any("overlap" in str(remark) for remark in quiet)
 
 
 def test_what_no_file_can_hold_is_not_cached(runner: Runner) -> None:
     """Such a step runs every time, and the run says why."""
     model = replace(MODEL, train=lambda context, dataset: object())
     stepper = run_steps(model, runner.inputs(), runner.ports, "train")
-    assert "train is not cached: a value of type object" in stepper.remarks[0]
+    assert "train is not cached: a value of type object" in str(stepper.remarks[0])
 
 
 class Constant:

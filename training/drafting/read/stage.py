@@ -141,7 +141,7 @@ def _read_table(
             *(
                 remark
                 for remark in remarks.messages()
-                if "read_as=" not in remark or remark.severity == "error"
+                if "read_as=" not in str(remark) or remark.severity == "error"
             ),
         ),
         files=[file.path for file in files],

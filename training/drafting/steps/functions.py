@@ -35,8 +35,8 @@ def read(
     parts, remarks = read_files(folder, name, schema, **options)
     if not any(map(len, parts.values())):
         raise SystemExit(f"Error: the files of {name} have no rows. Export them again.")
-    for text in remarks:
-        warn(text)
+    for remark in remarks:
+        warn(str(remark))
     for column in per_file or ():
         labels = {path: file_label(path.relative_to(folder), name) for path in parts}
         parts = {path: prefix_ids(part, column, labels[path]) for path, part in parts.items()}

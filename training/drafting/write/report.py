@@ -73,7 +73,7 @@ class DraftReport:
                 all(finding.code != each.code for each in shown)
                 or len(self.warnings) <= _MAX_QUESTIONS
             )
-            words = len(" ".join([*lines, *shown, finding]).split()) + len(shown)
+            words = len(" ".join(map(str, [*lines, *shown, finding])).split()) + len(shown)
             shown += (
                 [finding] if is_new and len(shown) < _MAX_QUESTIONS and words < _MAX_WORDS else []
             )
@@ -87,7 +87,7 @@ class DraftReport:
         for heading, lines in (
             ("Questions:", [f"? {each} [{each.code}]" for each in self.warnings]),
             (ASSUMPTIONS_HEADING, [f"- {text}" for text in self.assumptions]),
-            ("Decisions:", [f"- {each.removesuffix('.')}." for each in notes]),
+            ("Decisions:", [f"- {str(each).removesuffix('.')}." for each in notes]),
         ):
             yield from ["", heading, *lines] if lines else ()
 

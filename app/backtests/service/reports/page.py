@@ -17,6 +17,7 @@ from tondo.app.reports.pages import render_page
 from tondo.app.reports.summary import Summary
 from tondo.app.reports.time_chart import Estimate, TimeChart, TimeSeries
 from tondo.app.terminal.text import format_count
+from tondo.features.findings.results import read_findings
 from tondo.training.backtest.results import BacktestEstimate, BacktestPeriod, BacktestResult
 from tondo.training.evaluation_page.charts import Axis, fit_axis
 from tondo.training.evaluation_page.drawing import describe_metric
@@ -30,6 +31,7 @@ def render_html(result: BacktestResult) -> str:
     return render_page(
         Path(__file__).with_name("backtest.html"),
         **result,
+        warnings=[*map(str, read_findings(result))],
         metric_title=title,
         metric_meaning=meaning,
         badge=_badge(result),

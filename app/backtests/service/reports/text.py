@@ -39,7 +39,7 @@ def format_markdown(result: BacktestResult) -> str:
         [
             result["conclusion"],
             *summary_blocks(result),
-            [*result["warnings"], *_period_notes(result)],
+            [*map(str, read_findings(result)), *_period_notes(result)],
             _period_table(result, result["periods"][-_MAX_MARKDOWN_PERIODS:]),
         ],
     )

@@ -96,7 +96,7 @@ def load_paths(
     if paths and not resources:
         raise BadInput(
             f"found no definition, model or resource to apply in {', '.join(empty_paths)}",
-            " ".join(warnings)
+            " ".join(map(str, warnings))
             or "Pass the project's directory. Applying a directory also deletes removed resources.",
         )
     warnings += [

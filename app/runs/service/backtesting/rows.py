@@ -60,7 +60,7 @@ class BacktestRowSource:
         if not rows.num_rows:
             raise BadInput(
                 f"{model.family}: no row of {model.spine.place} has a time and a complete label",
-                " ".join((*spine.notes, *spine.remarks))
+                " ".join(map(str, spine.messages))
                 or "Check for an empty table, a null label, or a where= that matches no rows.",
             )
         remarks = [

@@ -251,7 +251,7 @@ def test_what_a_rule_names_should_exist(bench: Ruled, tmp_path: Path) -> None:
     file = tmp_path / "rules.yaml"
     file.write_text("---\n".join(head % each for each in enumerate(specs)))
     found = unknown_reference_warnings(bench.platform, read_yaml(file.read_text(), str(file)))
-    assert [line.removeprefix(f"{file}:") for line in found] == [
+    assert [str(line).removeprefix(f"{file}:") for line in found] == [
         "9:8: Rule/r1 references ModelFamily/shop.frod, which does not exist. "
         "Did you mean shop.fraud?",
         "14:8: Rule/r2 references ModelFamily/shops.*, which does not exist. "

@@ -9,6 +9,7 @@ import pytest
 
 from tests.support.app.backtest_shop import DELAYED, FAMILY, BacktestShop, digests
 from tests.support.app.labeled_shop import day
+from tests.support.findings.texts import finding_texts
 from tondo.app.errors import TondoError
 from tondo.features.findings import FindingError
 
@@ -70,8 +71,8 @@ def test_unapplied_features_are_tested_with_project_and_otherwise_reported(tmp_p
     path.write_text(path.read_text().replace("f.days(14)", "f.days(2)"))
     unchanged, changed = shop.backtest(56, 63), shop.backtest(56, 63, project=shop.project)
     assert digests(applied) == digests(unchanged) != digests(changed)
-    assert "uses the applied definitions" in str(unchanged["warnings"])
-    assert "features" not in str(applied["warnings"])
+    assert "uses the applied definitions" in str(finding_texts(unchanged))
+    assert "features" not in str(finding_texts(applied))
     with pytest.raises(FindingError, match="uses the applied definitions"):
         shop.client.train(FAMILY, project=shop.project)
     shop.client.apply(shop.project)

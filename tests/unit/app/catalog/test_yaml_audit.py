@@ -109,7 +109,7 @@ def test_no_field_of_a_resource_is_silently_misread(kind: str, tmp_path: Path) -
             except BadInput:
                 continue
             accepted += 1
-            is_reported = any(str(path[-1]) in line for line in field_warnings(resources))
+            is_reported = any(str(path[-1]) in str(line) for line in field_warnings(resources))
             if not (is_reported or is_among(value_at(resources[0].spec, path), meanings)):
                 misread.append((path, meanings, value_at(resources[0].spec, path)))
     assert accepted > 10

@@ -34,4 +34,4 @@ def test_a_key_from_a_file_works_and_is_never_shown(sent):
 def test_nan_and_infinity_are_sent_as_by_a_local_client(sent, reported):
     tondo.connect(URL, "key").predict("m", request={"remote_nan": math.nan, "b": math.inf})
     assert repr(json.loads(sent["content"])["request"]) == "{'remote_nan': nan, 'b': inf}"
-    assert "is NaN" in "\n".join(reported)
+    assert "is NaN" in "\n".join(map(str, reported))

@@ -13,6 +13,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import tondo
+from tests.support.findings.texts import finding_texts
 from tondo.app.client.display import Listing
 from tondo.features import BadInput
 from tondo.features.frames.frame import read_rows
@@ -133,7 +134,7 @@ def test_an_index_must_equal_the_column_of_its_name() -> None:
 def test_ingest_reports_rejected_rows(store: tondo.Store) -> None:
     """Python has no summary line that would."""
     row = {"shop": 9, "code": "9", "at": pd.Timestamp("2200-01-01", tz="UTC")}
-    assert "1 with a future timestamp" in store.ingest("sales", [row])["remarks"][-1]
+    assert "1 with a future timestamp" in finding_texts(store.ingest("sales", [row]))[-1]
 
 
 @pytest.mark.parametrize("since", [20250301, "20250301", 202503011230])

@@ -16,6 +16,7 @@ import pyarrow.csv as csv
 import pytest
 
 import tondo
+from tests.support.findings.texts import finding_texts
 from tests.support.paths import ROOT
 from tondo.features import BadInput, NotFound
 from tondo.training import load_training_set
@@ -95,11 +96,11 @@ def test_a_load_reports_its_warnings(tmp_path: Path, reported) -> None:
     (tmp_path / "definitions.py").write_text(DAYS)
     store = tondo.open(tmp_path / "home")
     store.apply(tmp_path / "definitions.py")
-    assert store.ingest("days", [{"who": "ann", "at": "2026-01-01T00:00:00Z"}])["remarks"] == []
+    assert finding_texts(store.ingest("days", [{"who": "ann", "at": "2026-01-01T00:00:00Z"}])) == []
     assert reported == []
-    (remark,) = store.ingest("days", [{"who": "ann", "at": "2226-01-01T00:00:00Z"}])["remarks"]
+    (remark,) = finding_texts(store.ingest("days", [{"who": "ann", "at": "2226-01-01T00:00:00Z"}]))
     assert remark.startswith("rows were sent to the dead-letter table")
-    assert reported == [remark]
+    assert [*map(str, reported)] == [remark]
 
 
 def test_online_values_equal_the_joined_ones(store: tondo.Store) -> None:

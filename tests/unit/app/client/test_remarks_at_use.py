@@ -9,6 +9,7 @@ import pytest
 from deltalake import write_deltalake
 
 import tondo
+from tests.support.findings.texts import finding_texts
 
 START = datetime(2025, 3, 1, tzinfo=UTC)
 SPINE = [{"k": "a", "event_time": START + timedelta(99)}]
@@ -51,7 +52,7 @@ def store_with(folder, kind, *loads, times=TIMES):
 
 def remarks(store, folder, spine=SPINE, **options):
     """The remarks of a join, as one text."""
-    return "\n".join(store.write_join(spine, "v:*", folder / "out.csv", **options)["remarks"])
+    return "\n".join(finding_texts(store.write_join(spine, "v:*", folder / "out.csv", **options)))
 
 
 @pytest.mark.sampled
@@ -60,7 +61,7 @@ def test_ties_between_loads_are_reported(tmp_path, kind):
     """The features would be x=2 and z=9, which no row has."""
     store = store_with(tmp_path, kind, [event(0, 1.0, 9.0)], [event(0, 2.0, 3.0)])
     assert "from different rows" in remarks(store, tmp_path)
-    assert "from different rows" in str(store.materialize("v")["remarks"])
+    assert "from different rows" in str(finding_texts(store.materialize("v")))
 
 
 @pytest.mark.sampled
@@ -101,5 +102,7 @@ def test_replacing_facts_says_that_the_past_changes(tmp_path):
     """So does the hint that suggests it."""
     store = store_with(tmp_path, "lake", [event(0)], times="")
     rows = [event(0), event(0) | {"k": "b"}]
-    assert "including historical joins" in str(store.ingest("s", rows)["remarks"])
-    assert "including historical joins" in str(store.ingest("s", rows, replace="all")["remarks"])
+    assert "including historical joins" in str(finding_texts(store.ingest("s", rows)))
+    assert "including historical joins" in str(
+        finding_texts(store.ingest("s", rows, replace="all"))
+    )

@@ -17,6 +17,7 @@ import psutil
 import pytest
 
 import tondo as python_api
+from tests.support.findings.texts import finding_texts
 from tests.support.loopback import on_port
 from tests.unit.conftest import MODEL, PROJECT
 from tondo.app.api.application import build_app
@@ -275,7 +276,7 @@ def test_training_other_code_than_the_folders_is_reported(
     monkeypatch.setattr(type(installation), "start_training", lambda *_: "run")
     monkeypatch.setattr(type(installation), "await_training", lambda *_: {})
     installation.train("shop.fraud", project=project, local=False)
-    assert ("not the code in this folder" in "\n".join(reported)) == warns
+    assert ("not the code in this folder" in "\n".join(map(str, reported))) == warns
 
 
 def test_a_shared_view_can_be_used_by_an_owner_elsewhere(
@@ -437,6 +438,6 @@ def test_files_that_are_not_applied_are_named_remotely(remote: Store, shop: Path
     """Only the client sees them. A single model file is applied."""
     (shop / "more.py").write_text("from tondo.features import Entity\nx = Entity('x', key='x')\n")
     for call in (remote.plan, remote.diff, remote.apply, remote.apply):
-        assert "more.py:2: Entity/x is not applied" in call(shop)["warnings"][-1]
+        assert "more.py:2: Entity/x is not applied" in finding_texts(call(shop))[-1]
     changes = remote.plan(shop / "models" / "fraud" / "model.py")["changes"]
     assert [change["kind"] for change in changes] == ["ModelFamily"]

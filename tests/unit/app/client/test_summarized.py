@@ -38,7 +38,7 @@ def test_summaries_are_short_and_escape_their_text():
         (SummarizedBacktest(build_backtest(1, (0,), MARKUP)), False),
         (SummarizedReplay(build_replay(compare_one_city(MARKUP), MARKUP)), True),
         (SummarizedReplay(build_replay(None, MARKUP)), False),
-        (as_plan({"changes": [change] * 99, "counts": {"create": 99}, "warnings": []}), False),
+        (as_plan({"changes": [change] * 99, "counts": {"create": 99}, "findings": []}), False),
     ):
         assert "<b>x</b>" in shown(result)
         assert ("<svg" in result._repr_html_()) == has_chart

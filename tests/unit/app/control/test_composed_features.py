@@ -59,7 +59,7 @@ def test_nesting_loses_no_warning(aggregation):
 
 def test_a_hidden_case_over_an_aggregation_is_reported():
     cases = f.when(f.count() > 1).then(1).when(f.count() > 5).then(2).otherwise(0)
-    assert "never reaches the case" in warnings_of(cases)[0]
+    assert "never reaches the case" in str(warnings_of(cases)[0])
 
 
 def test_lineage_listings_and_remarks_name_the_feature():

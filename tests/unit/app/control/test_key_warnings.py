@@ -31,11 +31,11 @@ def warnings_of(*definitions):
 )
 def test_mistakes_in_keys_are_reported(expr, text):
     (warning,) = warnings_of(replace(VIEW, key={"user": expr}))
-    assert "the key 'user'" in warning
-    assert text in warning
+    assert "the key 'user'" in str(warning)
+    assert text in str(warning)
     (warning,) = warnings_of(f.FeatureService("s", [VIEW.as_("r", key={"user": expr})]))
-    assert "the key 'user' of role r" in warning
-    assert text in warning
+    assert "the key 'user' of role r" in str(warning)
+    assert text in str(warning)
 
 
 def test_a_constant_key_is_intended():
@@ -48,6 +48,6 @@ def test_a_request_field_with_two_meanings_is_reported():
     view = replace(VIEW, key={"user": "payee"}, features={"payers": payers})
     for member in (view, "v:*"):
         (warning,) = warnings_of(view, f.FeatureService("s", [member]))
-        assert "both as its key and as the event's column" in warning
+        assert "both as its key and as the event's column" in str(warning)
     assert not warnings_of(view, f.FeatureService("s", [view.as_("v", key=view.key), "v:*"]))
     assert not warnings_of(f.FeatureService("s", [replace(view, key={})]))

@@ -12,6 +12,7 @@ import pytest
 
 from tests.conftest import Tondo
 from tests.support.app.plan import edit
+from tests.support.findings.texts import finding_texts
 from tondo.app.catalog.store import Catalog
 from tondo.app.control.service import ControlService, build_apply_arguments
 from tondo.app.errors import Conflict
@@ -103,15 +104,15 @@ def test_old_files_are_noticed(people: tuple[Person, Person]) -> None:
     edit(ann.project / "project.yaml", "tier: 2", "tier: 3")
     new = (ann.project / "deployment.yaml").read_text().replace("name: fraud", "name: second")
     (ann.project / "second.yaml").write_text(new.replace("spec: {", "spec: {model: second, "))
-    assert ann.apply(ann.plan())["warnings"] == []
-    changed, added = bob.plan()["warnings"]
+    assert finding_texts(ann.apply(ann.plan())) == []
+    changed, added = finding_texts(bob.plan())
     then = "it on 1970-01-01 00:00:01Z"
     assert changed == f"Project/shop reverts to its state before ann updated {then}"
     assert added.startswith(
         f"Deployment/second will be deleted, but ann created {then} from {ann.project}"
     )
     (ann.project / "second.yaml").unlink()
-    assert ann.plan()["warnings"] == []
+    assert finding_texts(ann.plan()) == []
 
 
 def test_a_plan_can_be_kept_until_it_is_applied(tondo: Tondo, shop: Path) -> None:

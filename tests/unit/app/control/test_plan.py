@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.support.app.plan import edit
+from tests.support.findings.texts import finding_texts
 from tondo.app.catalog.dependents import direct_dependencies
 from tondo.app.catalog.resources import StoredResource, make, resource_from_definition
 from tondo.app.catalog.store import Catalog
@@ -103,7 +104,7 @@ def test_a_deprecated_view_that_is_read_is_a_warning(service: ControlService, sh
 
 def _warnings(service: ControlService, project: Path) -> Any:
     arguments = build_apply_arguments(load_path(project).resources, [])
-    return service.ask("plan", arguments)["warnings"]
+    return finding_texts(service.ask("plan", arguments))
 
 
 def test_planning_changes_nothing(catalog: Catalog, service: ControlService, shop: Path) -> None:

@@ -20,6 +20,7 @@ import tondo as python_api
 import tondo.features as f
 from tests.conftest import Tondo
 from tests.support.app.unapplied import MODEL, MONITOR, add, resource
+from tests.support.findings.texts import finding_texts
 from tests.support.loopback import on_port
 from tests.unit.conftest import DEPLOYMENT, PROJECT, times
 from tondo.app.api.application import build_app
@@ -66,8 +67,8 @@ def test_every_caller_gets_every_warning(shop: Path, tondo: Tondo, reported) -> 
         for caller in (python_api.connect(f"http://127.0.0.1:{port}", key), python_api.open()):
             for method in (caller.plan, caller.diff, caller.apply):
                 reported.clear()
-                warnings = method(shop)["warnings"]
-                assert reported == warnings
+                warnings = finding_texts(method(shop))
+                assert [*map(str, reported)] == warnings
                 assert [sum(text in w for w in warnings) for text in EXPECTED] == [1] * 8
                 assert len(warnings) == 8
                 assert not any(warning.startswith(".") for warning in warnings)
@@ -102,7 +103,7 @@ def test_settings_that_cannot_be_checked_get_a_warning(shop: Path) -> None:
     """The model belongs to another project."""
     add(shop, "s.yaml", resource("Schedule", "{family: m, new_data: true, settings: {a: 1}}"))
     (warning,) = load_paths([shop])[2]
-    assert "cannot be validated until run time" in warning
+    assert "cannot be validated until run time" in str(warning)
 
 
 def test_a_served_model_reports_old_data_every_time(applied: Path, tondo: Tondo) -> None:
@@ -113,10 +114,10 @@ def test_a_served_model_reports_old_data_every_time(applied: Path, tondo: Tondo)
     with open_platform().gallery_writer("a test") as gallery:
         gallery.create(ModelVersion("shop.fraud", "0" * 64, "fraud", inputs=inputs))
         gallery.move_alias("shop.fraud", "champion", 1, None)
-    assert "remarks" not in store.example("shop.fraud")
-    remarks = store.materialize("spending")["remarks"]
+    assert "findings" not in store.example("shop.fraud")
+    remarks = finding_texts(store.materialize("spending"))
     assert re.search("days old .* are empty for every card", remarks[0])
-    assert store.example("shop.fraud")["remarks"] == remarks
+    assert finding_texts(store.example("shop.fraud")) == remarks
 
 
 @pytest.mark.sampled
@@ -145,7 +146,7 @@ def test_likely_mistakes_in_rules_get_a_warning(
 ) -> None:
     """Wrong units, blank conditions, misspelled aliases, and cron steps beyond their field."""
     add(shop, "rule.yaml", resource("Rule", f"{{given: shop.fraud, {fields}}}"))
-    warnings = python_api.open().plan(shop)["warnings"]
+    warnings = finding_texts(python_api.open().plan(shop))
     assert [warning in each for each in warnings] == ([True] if warning else [])
 
 
@@ -166,7 +167,7 @@ def test_numbers_that_may_be_in_another_unit(
 ) -> None:
     """Each gets one warning."""
     add(shop, "x.yaml", resource(kind, f"{{family: shop.fraud, {fields}}}"))
-    assert [warning in each for each in python_api.open().plan(shop)["warnings"]] == [True]
+    assert [warning in each for each in finding_texts(python_api.open().plan(shop))] == [True]
 
 
 @pytest.mark.parametrize(
@@ -176,7 +177,7 @@ def test_a_models_length_without_a_unit_gets_a_warning(shop: Path, length: str) 
     """The hint has the duration that was meant."""
     model = SLOW.format(f"spine=Spine('lake.t', label='y', time='at'), {length}")
     add(shop, "models/slow/model.py", f"{MODEL.splitlines()[0]}\nMODEL = {model}")
-    assert ["(180)" in each for each in load_paths([shop])[2]] == [True]
+    assert ["(180)" in str(each) for each in load_paths([shop])[2]] == [True]
 
 
 def test_applying_one_file_names_what_it_no_longer_defines(shop: Path) -> None:
@@ -184,14 +185,14 @@ def test_applying_one_file_names_what_it_no_longer_defines(shop: Path) -> None:
     store, monitor = python_api.open(), resource("Monitor", "{family: shop.fraud}")
     add(shop, "x.yaml", f"{monitor}\n---\n{MONITOR.replace('family: f', 'family: shop.fraud')}")
     store.apply(shop)
-    assert store.plan(shop / "x.yaml")["warnings"] == []
+    assert finding_texts(store.plan(shop / "x.yaml")) == []
     (shop / "x.yaml").write_text(monitor)
     copy = shutil.copytree(shop, shop.with_name("copy"))
     for method, folder in ((store.plan, copy), (store.apply, shop)):
-        [warning] = method(folder / "x.yaml")["warnings"]
+        [warning] = finding_texts(method(folder / "x.yaml"))
         assert "no longer defines Monitor/extra" in warning
     store.apply(shop)
-    assert store.plan(shop / "x.yaml")["warnings"] == []
+    assert finding_texts(store.plan(shop / "x.yaml")) == []
 
 
 @pytest.mark.parametrize("change", ["d['b'] = 1", "d.update(e)", "d |= e", "for k in e: del d[k]"])
@@ -206,7 +207,9 @@ def test_a_dict_that_changes_after_its_last_use_gets_a_warning(use: str, change:
 def test_a_discarded_window_gets_a_warning(shop: Path) -> None:
     """The feature would count all history."""
     add(shop, "definitions.py", "import tondo.features as f\nn = f.count()\nn.over(f.days(7))")
-    assert ["over() returns a modified copy" in each for each in load_paths([shop])[2]] == [True]
+    assert ["over() returns a modified copy" in str(each) for each in load_paths([shop])[2]] == [
+        True
+    ]
 
 
 @pytest.mark.parametrize("name", ["features.py", "ab_test.py", "old/definitions.py", "col.py"])
@@ -216,7 +219,7 @@ def test_an_edited_copy_of_the_definitions_is_reported(shop: Path, name: str) ->
     (shop / "definitions.py").write_text(code)
     shutil.rmtree(shop / "models")
     add(shop, name, code.replace("count_3h", "count_recent"))
-    assert any(name in each and "not applied" in each for each in load_paths([shop])[2])
+    assert any(name in str(each) and "not applied" in str(each) for each in load_paths([shop])[2])
 
 
 def test_a_resource_in_a_subfolder_is_reported_if_it_differs(shop: Path) -> None:
@@ -224,7 +227,7 @@ def test_a_resource_in_a_subfolder_is_reported_if_it_differs(shop: Path) -> None
     add(shop, "x.yaml", resource("Monitor", "{family: shop.fraud}"))
     add(shop, "dev/x.yaml", resource("Monitor", "{family: shop.fraud}"))
     add(shop, "prod/x.yaml", resource("Monitor", "{family: shop.fraud, window: 7d}"))
-    assert ["prod/x.yaml" in each for each in load_paths([shop])[2]] == [True]
+    assert ["prod/x.yaml" in str(each) for each in load_paths([shop])[2]] == [True]
 
 
 @pytest.mark.parametrize("change", ["d['n'] = 2", "d.update({'n': 2})", "d |= {'n': 2}"])
@@ -247,7 +250,7 @@ def test_options_that_do_not_fit_a_model(shop: Path, options: str, warning: str)
     """Each gets one warning."""
     model = SLOW.format(f"spine=Spine('lake.t', label='y'), {options}")
     add(shop, "models/slow/model.py", f"from tondo.training import *\nMODEL = {model}")
-    assert [warning in each for each in load_paths([shop])[2]] == [True]
+    assert [warning in str(each) for each in load_paths([shop])[2]] == [True]
 
 
 def test_a_half_life_setting_takes_a_unit() -> None:
@@ -274,7 +277,7 @@ def test_a_column_name_as_a_choice_gets_a_warning(shop: Path) -> None:
     features = "{'x': f.last(f.when(col('amount') > 1, 'card', 'other'))}"
     view = f"v = FeatureView('v', entity=card, source=payments, features={features})"
     add(shop, "definitions.py", f"import tondo.features as f\n{view}")
-    assert ["col('card')" in each for each in python_api.open().plan(shop)["warnings"]] == [True]
+    assert ["col('card')" in each for each in finding_texts(python_api.open().plan(shop))] == [True]
 
 
 @pytest.mark.parametrize("key", ["'n'", "f'{a}'", "f'{b}'", "f'{a}{b}'", "name"])
@@ -290,7 +293,7 @@ def test_aggregating_a_python_test_gets_a_warning() -> None:
     """Constants that count events, or mark that there was one, do not."""
     missing = f.col("x") is None
     for feature in (f.mean(missing), f.count(not missing), f.sum(int(missing)), f.lit(missing)):
-        assert "is_null()" in next(feature_problems(feature))
+        assert "is_null()" in str(next(feature_problems(feature)))
     assert not [*feature_problems(f.sum(f.lit(1))), *feature_problems(f.last(f.lit(True)))]
 
 
@@ -302,11 +305,11 @@ def test_an_edited_shared_module_is_reported_until_it_is_reloaded(
     add(shop, "definitions.py", "from shared_limits import DAYS")
     monkeypatch.syspath_prepend(shop.parent / "lib")
     store = python_api.open()
-    assert store.plan([shop])["warnings"] == []
+    assert finding_texts(store.plan([shop])) == []
     os.utime(shop.parent / "lib/shared_limits.py", (1, 1))
-    assert ["old version" in each for each in store.plan(shop)["warnings"]] == [True]
+    assert ["old version" in each for each in finding_texts(store.plan(shop))] == [True]
     importlib.reload(sys.modules["shared_limits"])
-    assert store.plan(shop)["warnings"] == []
+    assert finding_texts(store.plan(shop)) == []
     del sys.modules["shared_limits"]
 
 
@@ -318,7 +321,7 @@ def test_columns_of_models_and_monitors_are_checked(shop: Path, typo: str, count
     add(shop, "models/slow/model.py", f"from tondo.training import *\nMODEL = {model}")
     spec = f"{{family: shop.slow, columns: ['spending{typo}:*', score], segment: card{typo}}}"
     add(shop, "x.yaml", resource("Monitor", spec))
-    assert ["no declared column" in each for each in load_paths([shop])[2]] == [True] * count
+    assert ["no declared column" in str(each) for each in load_paths([shop])[2]] == [True] * count
 
 
 def test_python_methods_take_times_and_durations(applied: Path, reported) -> None:
@@ -328,8 +331,8 @@ def test_python_methods_take_times_and_durations(applied: Path, reported) -> Non
         assert len(store.audit(since=since)) == len(store.audit(since="1d")) > 0
     assert list(store.logs(since=timedelta(1))) == list(store.logs())
     store.ingest("payments", [{"card": "a", "paid_at": now, "amount": days(7)}])
-    assert "'amount' contains durations" in "\n".join(reported)
-    assert "no path was given" in store.plan()["warnings"][0]
+    assert "'amount' contains durations" in "\n".join(map(str, reported))
+    assert "no path was given" in finding_texts(store.plan())[0]
 
 
 def test_an_unused_variant_of_a_model_is_reported(shop: Path) -> None:
@@ -339,4 +342,4 @@ def test_an_unused_variant_of_a_model_is_reported(shop: Path) -> None:
         "models/fraud/model.py",
         "import dataclasses\nV2 = dataclasses.replace(MODEL, rounds=9)",
     )
-    assert ["V2 is not used" in each for each in load_paths([shop])[2]] == [True]
+    assert ["V2 is not used" in str(each) for each in load_paths([shop])[2]] == [True]

@@ -82,7 +82,7 @@ def test_a_plan_corrects_a_view_of_a_source_without_a_schema() -> None:
     applied = [StoredResource(each, 1, 1, 0, 0) for each in resources(old.entity, source, old)]
     planned = plan(applied, resources(new))
     assert [change.action for change in planned.changes] == [MEANING]
-    assert "This change corrects it" in planned.warnings[0]
+    assert "This change corrects it" in str(planned.warnings[0])
 
 
 def test_a_new_view_that_mixes_microseconds_with_seconds_is_reported() -> None:
@@ -158,7 +158,7 @@ def test_days_in_milliseconds_are_reported(count: int) -> None:
     number = count * 86_400_000
     for each in (view(x=f.count().over(number)), replace(view(), ttl=number)):
         (warning,) = [*unit_warnings([], resources(each)), *bare_number_warnings(each)]
-        assert f"days({count}) if it is in milliseconds" in warning
+        assert f"days({count}) if it is in milliseconds" in str(warning)
 
 
 def test_usual_short_windows_are_not_reported() -> None:
@@ -245,7 +245,7 @@ def test_a_duration_is_followed_to_other_definitions() -> None:
     service = f.FeatureService("s", [first], defaults={"v:term": 86_400})
     check = UnitChecker([], resources(first, second, request, service))
     warnings = [*check.warnings(), *check.expression_warnings("m", {"x": f.col("v__term") > 7}, {})]
-    assert ["is in microseconds" in each for each in warnings] == [True] * 4
+    assert ["is in microseconds" in str(each) for each in warnings] == [True] * 4
 
 
 def test_right_uses_of_a_duration_are_not_reported() -> None:
@@ -269,12 +269,12 @@ def test_right_uses_of_a_duration_are_not_reported() -> None:
 def test_a_feature_that_is_easily_misread_is_reported(feature: Any, hint: str) -> None:
     """It is valid, so the plan only warns."""
     (warning,) = plan([], resources(view(x=feature))).warnings
-    assert hint in warning
+    assert hint in str(warning)
 
 
 def test_options_that_are_ignored_or_misread_are_reported() -> None:
     """A ttl next to longer windows only, and a duration for the flag keep=."""
     windowed = replace(view(), features={"n": f.count().over(f.days(7))}, ttl=f.days(1))
-    assert "ttl=1d has no effect" in plan([], resources(windowed)).warnings[0]
+    assert "ttl=1d has no effect" in str(plan([], resources(windowed)).warnings[0])
     source = replace(SOURCE, expect=f.Expect({"r": f.col("n") > 0}, keep=f.days(7)))
-    assert "read as True" in plan([], resources(source)).warnings[0]
+    assert "read as True" in str(plan([], resources(source)).warnings[0])

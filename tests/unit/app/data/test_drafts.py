@@ -12,6 +12,7 @@ import pytest
 import tondo as python_api
 import tondo.features as f
 from tests.support.app.local_callers import store_of
+from tests.support.findings.texts import finding_texts
 from tests.support.loopback import on_port
 from tests.unit.conftest import DEFINITIONS, PROJECT
 from tondo.app.access.roles import Identity, Role
@@ -169,7 +170,7 @@ def test_a_draft_gets_warnings_under_its_public_names(store, tmp_path):
         source=replace(PAYMENTS, event_id="card"),
         share=f.count() / f.count().where(f.col("card") == "A"),
     )
-    remarks = "\n".join(store.write_join(SPINE, draft, tmp_path / "out.parquet")["remarks"])
+    remarks = "\n".join(finding_texts(store.write_join(SPINE, draft, tmp_path / "out.parquet")))
     assert "differs from the applied source of lake.payments in event_id=" in remarks
     assert "draft:share compares card with 'A'" in remarks
     assert "#" not in remarks
@@ -209,4 +210,4 @@ bad = f.FeatureView("bad", entity=spending.entity, source=spending.source,
 """
     (tmp_path / "shop" / "definitions.py").write_text(DEFINITIONS + DOUBLED + code)
     store.apply(tmp_path / "shop")
-    assert str(store.materialize("bad", NOON)["remarks"]).count("bad:id") == 1
+    assert str(finding_texts(store.materialize("bad", NOON))).count("bad:id") == 1

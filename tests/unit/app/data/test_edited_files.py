@@ -12,6 +12,7 @@ import pytest
 
 import tondo as api
 from tests.conftest import Tondo
+from tests.support.findings.texts import finding_texts
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import open_platform
 from tondo.features.findings.reporting import FindingError
@@ -97,7 +98,7 @@ def test_the_table_follows_the_file(
     ):
         before = stored()
         try:
-            lines = store.ingest("sales", file, sync=True)["remarks"]
+            lines = finding_texts(store.ingest("sales", file, sync=True))
         except Conflict as error:
             assert stored() == before
             lines = error.hint.splitlines()
@@ -108,7 +109,7 @@ def test_the_table_follows_the_file(
             assert ran.code == 0, ran.err
         assert stored() == values(rows)
         repeated = store.ingest("sales", file, sync=True)
-        assert (repeated["nothingToDo"], repeated["remarks"]) == (True, [])
+        assert (repeated["nothingToDo"], finding_texts(repeated)) == (True, [])
 
 
 @pytest.mark.sampled
@@ -122,7 +123,7 @@ def test_ingest_is_right_or_says_so(kind: str, edit: str, loaded: Any, tmp_path:
             store.ingest("sales", file)
         assert stored() == values(FIRST)
         return
-    remarks = store.ingest("sales", file)["remarks"]
+    remarks = finding_texts(store.ingest("sales", file))
     assert any("--replace" in each for each in remarks) == (stored() != values(EDITS[edit]))
 
 
@@ -143,7 +144,7 @@ def test_changed_facts_reach_requests(loaded: Any, tmp_path: Path) -> None:
     store = loaded("plain", VIEW)
     store.materialize("latest")
     file = write(tmp_path / "first.csv", EDITS["corrected"])
-    assert "--replace all" in store.ingest("sales", file, sync=True)["remarks"][0]
+    assert "--replace all" in finding_texts(store.ingest("sales", file, sync=True))[0]
     repeated = store.ingest("sales", file, sync=True)
     assert (repeated["nothingToDo"], repeated["toMaterialize"]) == (True, ["latest"])
     store.materialize("latest")

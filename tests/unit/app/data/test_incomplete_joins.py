@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 import tondo
+from tests.support.findings.texts import finding_texts
 from tondo.features.errors import TondoError
 from tondo.features.offline.tables import maintenance
 
@@ -42,7 +43,7 @@ def test_rows_whose_windows_were_deleted_are_counted(store, tmp_path, monkeypatc
     """The reference is the same join before the deletion."""
 
     def remarks(rows, **options):
-        return store.write_join(rows, "v:n", tmp_path / "out.csv", **options)["remarks"]
+        return finding_texts(store.write_join(rows, "v:n", tmp_path / "out.csv", **options))
 
     before, loaded_at = store.join(SPINE, "v:n")["v__n"].to_pylist(), datetime.now(UTC)
     assert not remarks(SPINE)
@@ -53,12 +54,12 @@ def test_rows_whose_windows_were_deleted_are_counted(store, tmp_path, monkeypatc
     intact = [row for row, old, new in zip(SPINE, before, after, strict=True) if old == new]
     (remark,) = remarks(SPINE)
     assert f"v:n is incomplete in {len(SPINE) - len(intact)} rows" in remark
-    assert remark in store.create_training_set(SPINE, "v:n")["remarks"]
+    assert remark in finding_texts(store.create_training_set(SPINE, "v:n"))
     assert "the label is incomplete" in str(remarks(SPINE, label="s:id", within="1d"))
     assert not remarks(intact)
     assert not remarks(SPINE, as_of=loaded_at)
-    assert "incomplete" in str(store.materialize("v", until=NOW - timedelta(28))["remarks"])
-    assert "remarks" not in store.materialize("v")
+    assert "incomplete" in str(finding_texts(store.materialize("v", until=NOW - timedelta(28))))
+    assert "findings" not in store.materialize("v")
     store.ingest("s", EVENTS, replace="all")
     assert not remarks(SPINE)
 
@@ -70,7 +71,7 @@ def test_empty_overlapping_and_incomplete_splits_are_reported(store, seed):
     pick, times = random.Random(seed), {row["event_time"] for row in SPINE}
     periods = {name: sorted(pick.sample(TIMES, 2), reverse=name == "c") for name in "abc"}
     a, b, _ = ({at for at in times if start <= at < end} for start, end in periods.values())
-    text = " ".join(store.create_training_set(SPINE, "v:n", splits=periods)["remarks"]).replace(
+    text = " ".join(finding_texts(store.create_training_set(SPINE, "v:n", splits=periods))).replace(
         ",", ""
     )
     assert "'c' has no rows" in text
@@ -85,13 +86,13 @@ def test_shares_are_percentages(store):
     with pytest.raises(TondoError, match="both a time range and a percentage"):
         store.create_training_set(SPINE, "v:n", shares={"fit": 80}, splits={"fit": (None, NOW)})
     assert "add up to 0.8%" in str(
-        store.create_training_set(SPINE, "v:n", shares={"fit": 0.8})["remarks"]
+        finding_texts(store.create_training_set(SPINE, "v:n", shares={"fit": 0.8}))
     )
-    assert not store.create_training_set(SPINE, "v:n", shares={"fit": 100})["remarks"]
+    assert not finding_texts(store.create_training_set(SPINE, "v:n", shares={"fit": 100}))
 
 
 def test_a_known_id_with_another_arrival_time_is_reported(store):
     """An exact copy is only counted."""
     report = store.ingest("s", [EVENTS[0], EVENTS[1] | {"known": NOW}])
-    (remark,) = report["remarks"]
+    (remark,) = finding_texts(report)
     assert remark.startswith("skipped 1 row whose id is stored with a different known")

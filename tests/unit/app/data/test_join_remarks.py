@@ -14,6 +14,7 @@ import pyarrow as pa
 import pytest
 
 import tondo
+from tests.support.findings.texts import finding_texts
 from tondo.app.installation.compose import open_platform
 from tondo.features.definitions.library import resolve
 from tondo.features.errors import BadInput
@@ -70,14 +71,16 @@ def store(tmp_path: Path) -> Any:
 def test_errors_and_nan_are_reported_with_their_causes(store: Any, tmp_path: Path) -> None:
     """By a join, by a new and a reused training set, and for the cells of a materialization."""
     store.ingest("s", [event("a", 0, "n/a", 2**62), event("a", 1, n=2**62), event("b", x=math.nan)])
-    remarks = store.write_join(SPINE, "v:*", tmp_path / "out.csv")["remarks"]
+    remarks = finding_texts(store.write_join(SPINE, "v:*", tmp_path / "out.csv"))
     cast, overflow, nan, spelling = remarks
     assert "v:parsed in 1, v:filled in 1 of 3 rows. Cause: a value from 'text' that cannot" in cast
     assert "v:total in 1 of 3 rows. Cause: a 64-bit integer overflow" in overflow
     assert "NaN: v:mean in 1 of 3 rows" in nan
     assert "v:other compares text with 'N/A '" in spelling
-    assert [store.create_training_set(SPINE, "v:*")["remarks"] for _ in range(2)] == [remarks] * 2
-    online = store.materialize("v")["remarks"]
+    assert [finding_texts(store.create_training_set(SPINE, "v:*")) for _ in range(2)] == [
+        remarks
+    ] * 2
+    online = finding_texts(store.materialize("v"))
     assert {r.replace("3 rows", "2 entities") for r in (cast, overflow)} <= set(online)
 
 
@@ -88,18 +91,18 @@ def test_errors_and_misspelled_constants_behind_a_join_are_reported(
     store.ingest("s", [event("a", 0), event("a", 5, "n/a"), event("b", 0)])
     sales = [("a", 1), ("a", 6), ("a", 7), ("b", 1)]
     store.ingest("sales", [{"k": key, "at": START + timedelta(day)} for key, day in sales])
-    remarks = store.write_join(SPINE, "sold:*", tmp_path / "out.csv")["remarks"]
+    remarks = finding_texts(store.write_join(SPINE, "sold:*", tmp_path / "out.csv"))
     spelling, error = remarks
     assert "v:other compares text with 'N/A '" in spelling
     assert "v:parsed in 2 of 4 rows of lake.sales. Cause: a value from 'text'" in error
-    assert error in store.materialize("sold")["remarks"]
+    assert error in finding_texts(store.materialize("sold"))
 
 
 def test_right_values_get_no_remark(store: Any, tmp_path: Path) -> None:
     """Nor does a constant that is stored in one load, and in another spelling in others."""
     store.ingest("s", [event("a", text="n/a")])
     store.ingest("s", [event("b", text="N/A ")])
-    assert not store.write_join(SPINE, ["v:other", "v:total"], tmp_path / "out.csv")["remarks"]
+    assert not finding_texts(store.write_join(SPINE, ["v:other", "v:total"], tmp_path / "out.csv"))
 
 
 @pytest.mark.parametrize("is_staged", [False, True])
@@ -152,9 +155,11 @@ def test_conflicting_and_missing_labels_are_reported(
     rows = [{"k": "a", "at": END + timedelta(day), "known": known, "y": y} for day, y in labels]
     store.ingest("labels", rows)
     join = partial(store.write_join, SPINE, "v:total", tmp_path / "out.csv", label="labels:y")
-    assert "have no label yet" in join(within="7d")["remarks"][0]
+    assert "have no label yet" in finding_texts(join(within="7d"))[0]
     store.ingest("labels", [{"k": "b", "at": END, "known": END + timedelta(8), "y": 0}])
-    assert [words in remark for remark in join(within="7d")["remarks"]] == ([True] if words else [])
+    assert [words in remark for remark in finding_texts(join(within="7d"))] == (
+        [True] if words else []
+    )
 
 
 def test_a_plan_refuses_only_a_bare_number(store: Any, tmp_path: Path) -> None:
@@ -196,7 +201,7 @@ def test_a_constant_with_a_typing_error_is_reported(
     (tmp_path / "definitions.py").write_text(DEFINITIONS.replace("N/A ", constant))
     store.apply(tmp_path / "definitions.py")
     store.ingest("s", [event("a", text=stored)])
-    remarks = store.write_join(SPINE, "v:other", tmp_path / "out.csv")["remarks"]
+    remarks = finding_texts(store.write_join(SPINE, "v:other", tmp_path / "out.csv"))
     assert [f"rows contain {stored!r}" in text for text in remarks] == [True] * is_reported
 
 

@@ -7,6 +7,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import tondo.features as f
+from tests.support.findings.texts import finding_texts
 from tondo import open as open_store
 from tondo.app.catalog.definitions import service_view_names
 from tondo.app.data.service.online import read_online_features
@@ -81,7 +82,7 @@ def test_reads_joins_and_loads_use_the_computed_keys(store, tondo, tmp_path):
 
     homes = {"c": "Rome", "d": "ROME", "e": None}
     users = [{"user": u, "home": h, "age": 1} for u, h in homes.items()]
-    report = str(store.ingest("users", users)["remarks"])
+    report = str(finding_texts(store.ingest("users", users)))
     assert "resident ignores 1 row whose key city is null" in report
     assert "resident ignores 1 row with the same city" in report
     store.ingest("orders", [{"buyer": "c", "town": "oslO", "t": DAY_2}])
@@ -148,7 +149,7 @@ def test_a_model_package_carries_its_computed_keys(store, tmp_path):
     with platform.gallery() as gallery:
         plan = load_version_plan(platform.artifacts(), gallery, ("shop.risk", 1))
         (remark,) = optional_field_remarks(platform, gallery.get("shop.risk", 1))
-    assert "its id (id)" in remark
+    assert "its id (id)" in str(remark)
     assert store.describe("risk")["optionalEventId"] == {"id": "int"}
     plan = pickle.loads(pickle.dumps(plan))  # as for a Ray task
     result = read_online_features(platform, plan, {"user": "annika"}, None, explain=True)

@@ -3,6 +3,7 @@
 import pytest
 
 import tondo
+from tests.support.findings.texts import finding_texts
 from tondo.app.data.service import materialization_review
 from tondo.features.offline.iceberg import IcebergLake
 
@@ -34,7 +35,7 @@ def store(tondo_home, tmp_path):
 
 
 def test_a_refresh_reads_and_checks_only_the_new_file(store, monkeypatch):
-    assert "(3 ids)" in str(store.materialize("buying", "2025-01-04T00:00:00Z")["remarks"])
+    assert "(3 ids)" in str(finding_texts(store.materialize("buying", "2025-01-04T00:00:00Z")))
     load_conflict(store, 5)
     read, paths = IcebergLake.read, set()
 
@@ -44,12 +45,12 @@ def test_a_refresh_reads_and_checks_only_the_new_file(store, monkeypatch):
 
     monkeypatch.setattr(materialization_review, "_SMALL_TABLE_ROWS", 5)
     monkeypatch.setattr(IcebergLake, "read", record_read)
-    assert "(1 id)" in str(store.materialize("buying")["remarks"])
+    assert "(1 id)" in str(finding_texts(store.materialize("buying")))
     assert len(paths) == 1
 
 
 def test_a_full_load_says_which_rows_it_checked(store, monkeypatch):
     monkeypatch.setattr(materialization_review, "_FULL_LOAD_ROWS", 4)
-    remarks = str(store.materialize("buying")["remarks"])
+    remarks = str(finding_texts(store.materialize("buying")))
     assert "(2 ids)" in remarks
     assert "only the rows available since 2025-01-02T12:00:00" in remarks

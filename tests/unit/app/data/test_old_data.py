@@ -48,7 +48,7 @@ def test_windows_that_the_data_no_longer_reaches_are_named(lake: Lake, tmp_path:
 
     def remarks(day: int, cut: int | None = None) -> str:
         events, version = NewestEvents(tmp_path, lambda: lake), Version("v", 1, (cut or day) * DAY)
-        return " ".join(stale_data_warnings(LIBRARY, VIEW, events, version, day * DAY))
+        return " ".join(map(str, stale_data_warnings(LIBRARY, VIEW, events, version, day * DAY)))
 
     assert remarks(107) == ""
     assert "is 8 days old (1970-04-11T00:00:00Z), so v:week is empty" in remarks(108)
@@ -61,7 +61,7 @@ def test_a_feature_that_includes_the_request_is_not_empty(lake: Lake, tmp_path: 
     view = replace(VIEW, features={"a": week, "b": week.including_request() + 1})
     events, version = NewestEvents(tmp_path, lambda: lake), Version("v", 1, 200 * DAY)
     (warning,) = stale_data_warnings(LIBRARY, view, events, version, 200 * DAY)
-    assert "v:a is empty and v:b is left with only the request for every customer" in warning
+    assert "v:a is empty and v:b is left with only the request for every customer" in str(warning)
 
 
 def test_old_data_is_expected_in_a_replay(lake: Lake, tmp_path: Path) -> None:
@@ -110,7 +110,7 @@ def test_a_join_reports_features_that_are_empty_in_every_row(
         times = pa.array([day * DAY for day in days], pa.timestamp("us", "UTC"))
         keys = pa.array(["a"] * len(days), pa.string())
         join_local(plan, lake, pa.table({"k": keys, "event_time": times}), out)
-        return " ".join(empty_feature_remarks(plan, out))
+        return " ".join(map(str, empty_feature_remarks(plan, out)))
 
     assert remarks(140, 101) == ""
     assert remarks(140, 150).startswith("v:week, v:month are empty in every row")

@@ -26,6 +26,7 @@ from tests.support.app.online_jobs import (
     nothing,
     plan,
 )
+from tests.support.findings.texts import finding_texts
 from tests.support.logged import logged
 from tests.support.training.made_packages import put
 from tests.unit.conftest import create_table
@@ -95,7 +96,7 @@ def get(platform: Platform, q: int | None = None, explain: bool = False, **row: 
 def test_from_the_lake_to_values(platform: Platform) -> None:
     """Materialized, then read: values, and states for each of them."""
     done = materialize(platform, VIEW, NOON, nothing)
-    (remark,) = done.pop("remarks")
+    (remark,) = finding_texts(done)
     assert [each["code"] for each in done.pop("findings")] == ["value-errors"]
     assert "spent:big in 1 of 2 entities" in remark
     assert done == {"view": f"spent@{VIEW.fingerprint}", "version": 1, "cut": NOON, "keys": 2}
@@ -353,7 +354,7 @@ def test_replaced_history_is_no_mismatch(online: Platform) -> None:
     found = check_consistency(online, LIBRARY, "svc", nothing)
     assert (found["values"], found["mismatches"]) == (0, 0)
     assert found["left_out"] == 3 * 12
-    assert "tondo features materialize spent" in found["remarks"][0]
+    assert "tondo features materialize spent" in finding_texts(found)[0]
     assert consistency_gate(online.home, online.clock, "svc", HOUR).refused
     online.clock.advance(MINUTE)  # type: ignore[attr-defined]
     materialize(online, VIEW, NOON + MINUTE, nothing)
@@ -393,7 +394,7 @@ def test_requests_after_an_erasure_are_compared(online: Platform) -> None:
         1,
         31,
     )
-    assert "erased from lake.src" in found["remarks"][0]
+    assert "erased from lake.src" in finding_texts(found)[0]
 
 
 @pytest.mark.thorough

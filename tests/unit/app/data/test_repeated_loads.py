@@ -19,6 +19,7 @@ import pytest
 
 import tondo as api
 import tondo.features as f
+from tests.support.findings.texts import finding_texts
 from tondo.app.installation.compose import open_platform
 from tondo.features.findings.reporting import FindingError
 
@@ -293,4 +294,4 @@ def test_a_load_names_only_a_few_of_the_columns_that_it_skips(shop):
     extra = {f"{n}{'c' * 300}": 1 for n in range(200)}
     result = shop.apply().store.ingest("s", [event(0, **extra)])
     assert len(result["leftOut"]) == 200
-    assert len("".join(result["remarks"])) < 1_000
+    assert len("".join(finding_texts(result))) < 1_000

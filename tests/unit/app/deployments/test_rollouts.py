@@ -402,7 +402,7 @@ def test_a_rollout_must_fit_its_model_and_tier(
 
     def planned(spec: Any) -> tuple[str, ...]:
         deployment = make("Deployment", "fraud", {"family": FAMILY, **spec}, project="shop")
-        return plan([], [*resources, project, deployment]).warnings
+        return [*map(str, plan([], [*resources, project, deployment]).warnings)]
 
     with pytest.raises(DefinitionError, match=what):
         planned({"rollout": rollout})

@@ -20,4 +20,4 @@ def test_an_unknown_project_is_a_warning(tondo: Tondo, reported) -> None:
         assert (ran.code, ran.err.count("[unknown-name]"), warning in ran.err) == (0, 1, True)
     assert "unknown-name" not in tondo("keys", "create", "shop/c").err
     python_api.open().create_key("d", role="viewer", projects=["shpo"])
-    assert warning in "\n".join(reported)
+    assert warning in "\n".join(map(str, reported))

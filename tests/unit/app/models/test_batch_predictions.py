@@ -13,6 +13,7 @@ import pytest
 from tests.support.app.batch_predictions import CLASSES, NOON, ROWS, Q, spine
 from tests.support.app.batch_predictions import platform as platform
 from tests.support.app.batch_predictions import version as version
+from tests.support.findings.texts import finding_texts
 from tests.support.training.learnable_flights import flights_library
 from tests.support.training.made_packages import FAMILY
 from tests.unit.conftest import create_table, times
@@ -132,7 +133,7 @@ def test_predictions_go_only_to_tables_of_their_project(
     for name in ("loans", "batch", "scores", "bob.new"):
         done = predicted(platform, version, "lake.asked", f"lake.{name}", "shop")
         assert done["out"] == ("lake.bob.shop.new" if "." in name else f"lake.shop.{name}")
-        assert done["remarks"] == [f"In project shop, lake.{name} is stored as {done['out']}."]
+        assert finding_texts(done) == [f"In project shop, lake.{name} is stored as {done['out']}."]
     with pytest.raises(Conflict, match=r"lake\.shop\.batch already contains predictions"):
         predicted(platform, version, "lake.asked", "lake.batch")
     assert lake.describe("lake.batch").rows == 5

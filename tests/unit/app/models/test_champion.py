@@ -10,6 +10,7 @@ import pyarrow as pa
 import pytest
 
 import tondo as python_api
+from tests.support.findings.texts import finding_texts
 from tests.support.training.learnable_flights import MINUTE, START
 from tests.support.training.trained import tried_here
 from tests.unit.conftest import create_table, times
@@ -118,7 +119,7 @@ def test_only_another_meaning_of_the_label_holds_a_version(tondo: Any, shop: Pat
     create_table(open_platform().lake(), "lake.payments", payments())
     with tried_here():
         assert tondo(*train, "--promote", "-o", "json").data["promoted"]
-        assert "may have changed" not in str(tondo(*train, "-o", "json").data["remarks"])
+        assert "may have changed" not in str(finding_texts(tondo(*train, "-o", "json").data))
         model.write_text(MODEL.format(served="").replace("> 10.0", "> 10"))
         assert not tondo(*train, "-o", "json").data["notCompared"]
         model.write_text(MODEL.format(served="").replace("> 10.0", "> 11.0"))

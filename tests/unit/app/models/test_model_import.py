@@ -14,6 +14,7 @@ import pytest
 import xgboost
 
 from tests.support.app.model_import import MODEL, payments
+from tests.support.findings.texts import finding_texts
 from tests.support.training.generated_models import Case, draw_rows
 from tests.support.training.hostile_models import hostile_boosters, written
 from tests.support.training.learnable_flights import START
@@ -92,7 +93,7 @@ def test_a_model_from_elsewhere_becomes_a_version_that_predicts(
     assert ran.code == 0, ran.err
     assert (ran.data["version"], ran.data["promoted"]) == (1, True)
     assert ran.data["value"] == pytest.approx(worth_of_the_step())
-    (remark,) = [text for text in ran.data["remarks"] if "--learned-until" in text]
+    (remark,) = [text for text in finding_texts(ran.data) if "--learned-until" in text]
     assert remark.startswith("theirs.json may have been trained on the test rows")
     pq.write_table(payments().slice(300), tmp_path / "rows.parquet")
     out = tmp_path / "out.parquet"

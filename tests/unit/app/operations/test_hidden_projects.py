@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 from tests.support.app.console_world import observe
 from tests.support.app.hidden_projects import call, send, source
+from tests.support.findings.texts import finding_texts
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.names import assign_stored_names
 from tondo.app.catalog.resources import Resource, make
@@ -142,7 +143,7 @@ def test_an_operator_is_warned_before_two_projects_share_a_table(platform: Platf
     plan = send(
         operations.plan, local_identity(), source("purchases", "lake.orders"), project="bob"
     )
-    assert "shares the table lake.orders with project ann" in plan["warnings"][0]
+    assert "shares the table lake.orders with project ann" in finding_texts(plan)[0]
 
 
 def test_nobody_takes_a_name_with_the_prefix_of_another_project(platform: Platform) -> None:

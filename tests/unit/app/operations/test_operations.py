@@ -139,7 +139,7 @@ class Recorder(HttpTransport):
             "run": "r",
             "runs": [],
         }
-        plan = {"changes": [{"action": "create"}], "warnings": [], "position": 0}
+        plan = {"changes": [{"action": "create"}], "findings": [], "position": 0}
         is_list = get_origin(operation.signature.return_annotation) is list
         return [] if is_list else {**found, "features": [], "total": 0, **plan}
 

@@ -41,7 +41,7 @@ N, K, HOUR = f.col("n"), f.col("k"), f.col("at").hour()
 def test_a_plan_warns(definition: Any, words: str) -> None:
     """Once for each mistake."""
     (warning,) = feature_warnings([resource_from_definition(definition)])
-    assert words in warning
+    assert words in str(warning)
 
 
 @pytest.mark.thorough

@@ -4,6 +4,7 @@ import pytest
 
 import tondo
 import tondo.features as f
+from tests.support.findings.texts import finding_texts
 from tondo.features.errors import DefinitionError
 
 HEAD = """
@@ -51,7 +52,7 @@ def test_plan_warns(tmp_path, features, second_file, expected):
     )
     (project / "definitions.py").write_text(HEAD + view(features))
     (project / "more.py").write_text(second_file)
-    warnings = tondo.open(tmp_path / "home").plan(project).get("warnings")
+    warnings = finding_texts(tondo.open(tmp_path / "home").plan(project))
     assert expected in str(warnings) if expected else not warnings
 
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.findings.texts import finding_texts
 from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.app.projects.service.loading.paths import (
     check_against_tables,
@@ -279,7 +280,7 @@ def test_many_unknown_names_are_counted(shop: Path, tondo: Any) -> None:
     text = (shop / "deployment.yaml").read_text()
     many = [text.replace("name: fraud", f"name: d{n}").replace("shop.fraud", "x") for n in range(9)]
     (shop / "deployment.yaml").write_text("---\n".join(many))
-    warnings = json.loads(tondo("plan", shop, "-o", "json").out)["warnings"]
+    warnings = finding_texts(json.loads(tondo("plan", shop, "-o", "json").out))
     assert warnings.pop(0).startswith("Deployment/d1 and 7 more will receive no requests")
     assert len(warnings) == 6
     assert warnings[-1] == "4 more resources have unresolved references"

@@ -8,6 +8,7 @@ import pytest
 
 from tests.conftest import Tondo
 from tests.support.app.unapplied import MODEL, MONITOR, add, resource
+from tests.support.findings.texts import finding_texts
 from tests.unit.conftest import DEPLOYMENT
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.projects.service.loading.paths import load_paths
@@ -57,8 +58,8 @@ def test_what_is_not_applied_is_named(shop: Path, name: str, text: str, named: s
     """One warning has the file and the name."""
     file = add(shop, name, text)
     (warning,) = load_paths([shop])[2]
-    assert str(file) in warning
-    assert named in warning
+    assert str(file) in str(warning)
+    assert named in str(warning)
 
 
 def test_scripts_are_neither_run_nor_reported(shop: Path) -> None:
@@ -134,7 +135,7 @@ EXPERIMENT = "{{model: {}, arms: [{{name: a}}, {{name: b}}], metrics: [{{name: m
 def test_names_that_match_nothing(shop: Path, tondo: Tondo, text: str, warning: str) -> None:
     """The plan has a warning with the place."""
     add(shop, "more.yaml", text)
-    warnings = tondo("plan", shop, "-o", "json").data["warnings"]
+    warnings = finding_texts(tondo("plan", shop, "-o", "json").data)
     assert any(warning in line and "more.yaml:" in line for line in warnings), warnings
 
 
@@ -152,7 +153,7 @@ def test_conditions_that_can_never_hold(shop: Path, tondo: Tondo, condition: str
 def test_a_correct_chain_has_no_warnings(shop: Path, tondo: Tondo) -> None:
     """Keys and earlier parts are known names."""
     add(shop, "more.yaml", chain("when: {card: [NO, 007], quick: [0.40, 0.60]}"))
-    assert tondo("plan", shop, "-o", "json").data["warnings"] == []
+    assert finding_texts(tondo("plan", shop, "-o", "json").data) == []
 
 
 MAKE = (
@@ -185,9 +186,9 @@ def test_a_definition_that_is_created_and_dropped_is_named(shop: Path, code: str
     file = add(shop, "definitions.py", MAKE + code)
     for path in (shop, file):
         (warning,) = load_paths([path])[2]
-        assert warning.startswith(str(file))
-        assert "lost" in warning.removeprefix(str(file))
-        assert "kept" not in warning.removeprefix(str(file))
+        assert str(warning).startswith(str(file))
+        assert "lost" in str(warning).removeprefix(str(file))
+        assert "kept" not in str(warning).removeprefix(str(file))
 
 
 @pytest.mark.sampled
@@ -219,8 +220,8 @@ def test_a_private_name_in_a_second_file_is_named(shop: Path) -> None:
     add(shop, "more.py", f"{MAKE}_x = make('lost')")
     add(shop, "definitions.py", "from more import *")
     (warning,) = load_paths([shop])[2]
-    assert "Entity/lost" in warning
-    assert "import that variable" in warning
+    assert "Entity/lost" in str(warning)
+    assert "import that variable" in str(warning)
     add(shop, "definitions.py", "from more import _x")
     assert load_paths([shop])[2] == []
 
@@ -228,7 +229,7 @@ def test_a_private_name_in_a_second_file_is_named(shop: Path) -> None:
 def test_days_in_milliseconds_in_yaml_are_named(shop: Path) -> None:
     """The hint has the duration that was meant, in a warning and in an error."""
     file = add(shop, "rule.yaml", resource("Monitor", "{family: a.b, every: 2592000000}"))
-    assert any("Write 30d if it is in milliseconds" in each for each in load_paths([file])[2])
+    assert any("Write 30d if it is in milliseconds" in str(each) for each in load_paths([file])[2])
     file.write_text(resource("Monitor", "{family: a.b, every: 86400000}"))
     with pytest.raises(BadInput, match="Write 1d if it is in milliseconds"):
         load_paths([file])
@@ -241,7 +242,7 @@ def test_the_fields_of_the_project_itself_are_checked(
     """Also when its whole directory is loaded."""
     add(tmp_path, "project.yaml", resource("Project", f"\n  retention: {value}"))
     (warning,) = load_paths([tmp_path])[2]
-    assert hint in warning
+    assert hint in str(warning)
 
 
 def test_linked_folders_and_utf_16_are_searched(shop, tmp_path_factory):
@@ -253,8 +254,8 @@ def test_linked_folders_and_utf_16_are_searched(shop, tmp_path_factory):
     (shop / "wide.py").write_text(SECOND, encoding="utf-16")
     add(shop, "generated.py", "import tondo\nx = " + "+".join("a" * 1_500))
     view, monitor = load_paths([shop])[2]
-    assert "wide.py:3: FeatureView/extra" in view
-    assert "ops/monitor.yaml:2: Monitor/extra" in monitor
+    assert "wide.py:3: FeatureView/extra" in str(view)
+    assert "ops/monitor.yaml:2: Monitor/extra" in str(monitor)
 
 
 @pytest.mark.parametrize("statement", ["from more import *", "from more import extra"])
@@ -284,7 +285,7 @@ def test_a_spine_column_that_its_source_lacks_is_named(shop, field):
     model = MODEL.format("MODEL").replace('table="lake.t", label="y"', "payments, **arguments")
     add(shop, "models/a/model.py", f"from definitions import *\n{arguments = }\n{model}")
     (warning,) = load_paths([shop])[2]
-    assert f"{field} references 'amont', which matches no declared column" in warning
+    assert f"{field} references 'amont', which matches no declared column" in str(warning)
 
 
 def test_an_unknown_baseline_is_named(shop):
@@ -292,4 +293,4 @@ def test_an_unknown_baseline_is_named(shop):
     model = MODEL.format("MODEL").replace("split=", "baselines=['frauds'], split=")
     add(shop, "models/a/model.py", model)
     (warning,) = load_paths([shop])[2]
-    assert "baseline 'frauds'" in warning
+    assert "baseline 'frauds'" in str(warning)

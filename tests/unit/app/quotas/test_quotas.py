@@ -52,7 +52,9 @@ def test_a_project_gets_no_more_deployments_than_it_may_have() -> None:
     with pytest.raises(DefinitionError, match=r"limited to 2 deployments \(Quota/teams\).* have 3"):
         plan(_stored(quota, *two), three)
     lowered = plan(_stored(*three), [quota])
-    assert "project shop has 3 deployments, more than Quota/teams allows" in lowered.warnings
+    assert "project shop has 3 deployments, more than Quota/teams allows" in map(
+        str, lowered.warnings
+    )
     changed = make("Deployment", "shop.0", {"family": "shop.0", "deadline": "1s"}, project="shop")
     assert not plan(_stored(quota, *three), [changed]).empty
 

@@ -11,6 +11,7 @@ import pytest
 import tondo as python_api
 import tondo.features as f
 from tests.support.app.labeled_shop import FAMILY, LabeledShop, day, purchase_rows
+from tests.support.findings.texts import finding_texts
 from tests.support.loopback import on_port
 from tondo.app.api.application import build_app
 from tondo.app.errors import Conflict, DefinitionError, NotFound, TondoError
@@ -73,9 +74,9 @@ def test_ingest_applies_a_new_source_but_never_changes_one(store):
 
 def test_applying_a_view_updates_its_service_and_deletes_nothing(store, shop):
     before = applied()
-    assert not store.apply(habits())["warnings"]
+    assert not finding_texts(store.apply(habits()))
     assert applied() == before
-    (warning,) = store.apply(habits(60))["warnings"]
+    (warning,) = finding_texts(store.apply(habits(60)))
     assert "definitions.py, so applying that file will undo it" in warning
     assert applied().keys() == before.keys()
     assert open_platform().library().service("inputs").views == (habits(60),)
@@ -128,7 +129,7 @@ def test_the_written_project_trains_to_the_same_predictions(store, tmp_path):
     assert store.rebuild(f"{FAMILY}:1")["digest"] == run["digest"]
     assert store.overview()
     assert "hindsight" not in {finding["code"] for finding in backtest["findings"]}
-    assert not store.write_project("shop", model)["warnings"]
+    assert not finding_texts(store.write_project("shop", model))
 
     other = python_api.open(tmp_path / "other")
     with warnings.catch_warnings(action="error"):
@@ -163,9 +164,9 @@ def test_drafts_do_not_displace_the_versions_that_pruning_keeps(store, shop):
 
 
 def test_writing_a_part_of_a_project_warns_about_the_rest(store, shop):
-    (warning,) = store.write_project("part", churn(f.FeatureService("inputs", habits())))[
-        "warnings"
-    ]
+    (warning,) = finding_texts(
+        store.write_project("part", churn(f.FeatureService("inputs", habits())))
+    )
     assert "would delete Source/visits" in warning
 
 

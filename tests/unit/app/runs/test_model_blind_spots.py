@@ -7,6 +7,7 @@ import pandas as pd
 import pytest
 
 import tondo
+from tests.support.findings.texts import finding_texts
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("no_plots")]
 
@@ -67,6 +68,8 @@ def test_text_behind_an_expression_is_watched(store, tmp_path):
 def test_a_narrower_spine_is_pointed_out(store, tmp_path):
     """New rows alone are not."""
     store.ingest("rows", rows_from("2025-06-01", ["a", "b"]))
-    assert "dataset lacks" not in str(store.train("p.m", local=True)["remarks"])
+    assert "dataset lacks" not in str(finding_texts(store.train("p.m", local=True)))
     (tmp_path / "p/models/m/model.py").write_text(MODEL.replace("None", "col('zip') == 'a'"))
-    assert "dataset lacks 500 of the 1,000 rows" in str(store.train("p.m", local=True)["remarks"])
+    assert "dataset lacks 500 of the 1,000 rows" in str(
+        finding_texts(store.train("p.m", local=True))
+    )

@@ -9,6 +9,7 @@ import pandas as pd
 import pytest
 
 from tests.support.app.backtest_shop import DELAYED, FAMILY, BacktestShop, sale_rows
+from tests.support.findings.texts import finding_texts
 from tondo.app.catalog.version_checks import applied_definition, criteria_digest
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
@@ -94,7 +95,7 @@ def test_a_rule_may_name_a_metric_that_resembles_a_built_in_one(shop):
             "apiVersion: tondo/v1\nkind: Rule\nmetadata: {name: good}\n"
             f"spec: {{given: {FAMILY}, when: version, only_if: metrics.{name} > 0, then: promote}}"
         )
-        return str(shop.client.plan(shop.project)["warnings"])
+        return str(finding_texts(shop.client.plan(shop.project)))
 
     shop.define(DELAYED, "metrics=[SAVED]", code=CODE.format(gain=2).replace('"saved"', '"mase"'))
     assert "Did you mean" not in warnings("mase")

@@ -16,6 +16,7 @@ import yaml
 from sklearn.linear_model import LogisticRegression
 
 from tests.support.app.model_import import MODEL, payments
+from tests.support.findings.texts import finding_texts
 from tests.support.training.trained import tried_here
 from tests.unit.conftest import create_table
 from tondo.app.installation.compose import open_platform
@@ -59,7 +60,7 @@ def test_the_signature_wins_over_position(
     ran = imported("count_3h", "mean_3h")
     assert ran.code == 0, ran.err
     assert ran.data["value"] > 0.8
-    assert not any("does not use these columns" in remark for remark in ran.data["remarks"])
+    assert not any("does not use these columns" in remark for remark in finding_texts(ran.data))
     assert ran.data["parameters"]["imported"] in ("model.ubj", "model.pkl")
     if flavour == "xgboost":
         assert "signature lists age, mean_3h" in imported("age", "mean_3h").err
@@ -81,7 +82,7 @@ def test_a_file_may_read_some_of_the_columns(tondo: Any, shop: Path, tmp_path: P
             ran = tondo("models", "import", "shop.fraud", tmp_path / name, "-o", "json")
         assert ran.code == 0, ran.err
         assert ran.data["value"] > 0.8
-        assert "does not use these columns: spending__count_3h" in " ".join(ran.data["remarks"])
+        assert "does not use these columns: spending__count_3h" in " ".join(finding_texts(ran.data))
 
 
 @pytest.mark.thorough
@@ -102,7 +103,7 @@ def test_a_signature_that_swaps_named_columns_gets_a_remark(
     with tried_here():
         ran = tondo("models", "import", "shop.fraud", folder, "-o", "json")
     assert ran.data["value"] > 0.8
-    assert "so its predictions will differ" in " ".join(ran.data["remarks"])
+    assert "so its predictions will differ" in " ".join(finding_texts(ran.data))
 
 
 def test_an_archive_of_data_has_no_pickle(tmp_path: Path) -> None:

@@ -12,7 +12,9 @@ import pyarrow as pa
 import pytest
 
 import tondo
+from tests.support.findings.texts import finding_texts
 from tondo.features import col, first, last, ref
+from tondo.features.findings.results import read_findings
 from tondo.features.offline.checks.text_constants import LiteralCheck
 from tondo.features.offline.checks.value_origins import NameScope, TableScanner
 from tondo.features.offline.memory import MemoryLake
@@ -79,14 +81,14 @@ def test_every_place_is_checked(tmp_path: Path, word: str) -> None:
     results = [(store.write_join(spine, "v:*,r:*,w:*", out), 9) for out in outs]
     results += [(store.create_training_set(spine, "v:*,r:*,w:*"), 9), (store.materialize("v"), 6)]
     for result, count in results:
-        text = " ".join(each for each in result.get("remarks", ()) if repr(word) in each)
+        text = " ".join(str(each) for each in read_findings(result) if repr(word) in str(each))
         assert sum(f":x{n}" in text for n in range(10)) == count * (word == "payed")
 
 
 @pytest.mark.thorough
 def test_training_checks_the_label_the_row_filter_and_the_columns(tmp_path: Path) -> None:
     """None of these mistakes stops the training."""
-    text = " ".join(open_store(tmp_path, "paid", 300).train("p.m", local=True)["remarks"])
+    text = " ".join(finding_texts(open_store(tmp_path, "paid", 300).train("p.m", local=True)))
     assert "The label compares status with 'shiped'" in text
     assert "The spine's where= compares status with 'Open'" in text
     assert "The column paid compares v:status with 'payed'" in text
@@ -98,7 +100,7 @@ def remarks(pieces: Any, dtype: str = "str", **features: Any) -> list[str]:
     check, scope = LiteralCheck(MemoryLake(), {}), NameScope(table)
     for name, feature in features.items():
         scope.features[f"@{name}"] = check.add(name, feature, scope)
-    return check.remarks()
+    return [*map(str, check.remarks())]
 
 
 @pytest.mark.thorough

@@ -11,6 +11,7 @@ import orjson
 import pytest
 
 from tests.support.app.event_intake import STILL, TAPS
+from tests.support.findings.texts import finding_texts
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.errors import BadInput, NotFound, Unavailable
@@ -68,8 +69,8 @@ def test_the_answer_has_decisions_about_local_times(platform: Platform) -> None:
         catalog.write([Put(resource_from_definition(clock), 0)])
     intake = EventIntake(platform)
     events = [{"id": "a", "at": f"2025-11-02 0{hour}:30"} for hour in (0, 1)]
-    assert "remarks" not in push(intake, events[0], "clock")
-    (remark,) = push(intake, events, "clock")["remarks"]
+    assert "findings" not in push(intake, events[0], "clock")
+    (remark,) = finding_texts(push(intake, events, "clock"))
     assert remark.endswith("the earlier time was used in 1 of the rows")
 
 

@@ -35,10 +35,10 @@ def test_a_finding_survives_copies_and_json():
         pickle.loads(pickle.dumps(finding)),
         Finding(**finding.data()),
     ):
-        assert (other, other.data()) == ("It is old. Load more.", finding.data())
+        assert (str(other), other.data()) == ("It is old. Load more.", finding.data())
 
 
-def test_json_has_findings_beside_the_same_text(lab, tondo):
+def test_json_has_findings_only_as_data(lab, tondo):
     data = tondo("plan", lab.write(MISTAKE), "-o", "json").data
     (finding,) = data["findings"]
     assert [finding[key] for key in ("code", "severity", "subject")] == [
@@ -46,7 +46,7 @@ def test_json_has_findings_beside_the_same_text(lab, tondo):
         "warning",
         "v:y",
     ]
-    assert data["warnings"] == [f"{finding['message']}. {finding['hint']}"]
+    assert "warnings" not in data
 
 
 def test_python_gets_a_warning_at_its_own_line_and_can_filter_by_code(lab):
@@ -56,7 +56,7 @@ def test_python_gets_a_warning_at_its_own_line_and_can_filter_by_code(lab):
     assert [(each.filename, each.message.finding.code) for each in ours] == [
         (__file__, "literal-pattern")
     ]
-    assert yaml.safe_load(yaml.safe_dump(result["warnings"])) == result["warnings"]
+    assert yaml.safe_load(yaml.safe_dump(result["findings"])) == result["findings"]
     with warnings.catch_warnings(action="error"):
         warnings.filterwarnings("ignore", "literal-pattern")
         lab.store.plan(lab.project)

@@ -75,7 +75,7 @@ def test_files_and_streams_agree(tmp_path: Path, keep: bool) -> None:
     assert lake.scan("lake.sales")["amount"].to_pylist() == accepted
     assert block.accepted_events["amount"].to_pylist() == accepted
     assert (report.rows, report.refused) == (len(accepted), 5 - len(accepted))
-    assert any("but were loaded" in remark for remark in report.remarks) == keep
+    assert any("but were loaded" in str(remark) for remark in report.remarks) == keep
 
 
 def test_rules_do_not_change_what_a_view_means() -> None:

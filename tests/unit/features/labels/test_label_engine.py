@@ -34,7 +34,9 @@ def daily(days, **columns):
 def run(label, events, days, key="a", **options):
     rows = pa.table({"k": [key] * len(days), "t": [*map(day, days)]})
     result = label_rows(label, rows, lake_of(label.source, events), time_column="t", **options)
-    return result.values.to_pylist(), " ".join(result.report.notes() + result.report.warnings())
+    return result.values.to_pylist(), " ".join(
+        map(str, result.report.notes() + result.report.warnings())
+    )
 
 
 @pytest.mark.parametrize(

@@ -56,8 +56,8 @@ def test_errors_have_hints(code: str, hint: str) -> None:
 )
 def test_testing_a_view_warns(code: str, warning: str, reported) -> None:
     value(code)
-    assert warning in "\n".join(reported)
-    assert "#" not in "\n".join(reported)
+    assert warning in "\n".join(map(str, reported))
+    assert "#" not in "\n".join(map(str, reported))
 
 
 @pytest.mark.parametrize(

@@ -71,7 +71,7 @@ def test_durations_keep_their_unit(feature: Any, expected: Any) -> None:
 def test_a_duration_next_to_a_plain_number_gets_a_warning(expr: f.Expr) -> None:
     units = Units({"n": "int"})
     units.convert_all("v", {"x": expr}, ["x"])
-    assert "microseconds" in units.findings["x"].warnings[0]
+    assert "microseconds" in str(units.findings["x"].warnings[0])
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_a_duration_next_to_a_plain_number_gets_a_warning(expr: f.Expr) -> None:
     ],
 )
 def test_a_likely_mistake_gets_a_warning(code: str, warning: str) -> None:
-    assert warning in "".join(feature_problems(parse_example(code)))
+    assert warning in "".join(map(str, feature_problems(parse_example(code))))
 
 
 def test_the_examples_get_no_warning() -> None:

@@ -93,7 +93,7 @@ def test_a_stream_without_ids_gets_a_warning(event_id, reported):
         "s", table="lake.s", stream="s", event_time="at", event_id=event_id, schema=SCHEMA
     )
     replace(VIEW, source=source).test(ROWS, NOW, request={"x": 1})
-    assert ("cannot tell a request from" in "\n".join(reported)) == (event_id is None)
+    assert ("cannot tell a request from" in "\n".join(map(str, reported))) == (event_id is None)
 
 
 def test_including_request_applies_to_each_aggregation_of_an_expression():

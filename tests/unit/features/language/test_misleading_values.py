@@ -54,8 +54,8 @@ def test_coarse_quantiles_are_reported(reported, feature, values, is_coarse):
     spine = pa.table({"k": ["a"], "at": [NOW]})
     join_in_memory(plan, {"s": pa.Table.from_pylist(rows(values))}, spine, "at", False, counts)
     totals.update(counts)
-    for text in ("\n".join(reported), str(bad_value_remarks(plan, totals, 1))):
-        assert ("variation in v:a. " in text) == is_coarse
+    for findings in (reported, bad_value_remarks(plan, totals, 1)):
+        assert ("variation in v:a. " in "\n".join(map(str, findings))) == is_coarse
 
 
 @given(MAPS, MAPS)
@@ -89,7 +89,7 @@ def test_maps_are_multiplied_by_key(a, b):
 )
 def test_mismatched_keys_and_zones_are_reported(reported, feature, warning):
     view(a=feature, usual=f.mode(HOUR)).test(rows([1, 2]), NOW)
-    assert warning in "\n".join(reported) if warning else not reported
+    assert warning in "\n".join(map(str, reported)) if warning else not reported
 
 
 @pytest.mark.parametrize("strict", [True, False])

@@ -101,7 +101,7 @@ def test_refusals(code: str, text: str) -> None:
 )
 def test_warnings(code: str, warning: str, reported) -> None:
     value(code)
-    assert warning in "\n".join(reported)
+    assert warning in "\n".join(map(str, reported))
 
 
 @pytest.mark.parametrize(
@@ -114,15 +114,15 @@ def test_warnings(code: str, warning: str, reported) -> None:
 )
 def test_requests_have_no_events_to_filter(code: str, hint: str, reported) -> None:
     assert request_value(parse(code), "True") is None
-    assert hint in "\n".join(reported)
-    assert "strict=False" in "\n".join(reported)
-    assert ".where()" not in "\n".join(reported)
+    assert hint in "\n".join(map(str, reported))
+    assert "strict=False" in "\n".join(map(str, reported))
+    assert ".where()" not in "\n".join(map(str, reported))
 
 
 def test_too_many_groups_suggest_a_shorter_window(reported) -> None:
     view(r="f.count().by('n').length()").test([ROWS[0] | {"n": n} for n in range(1_001)], AT)
-    assert "shorter window" in "\n".join(reported)
-    assert "Correct the data" not in "\n".join(reported)
+    assert "shorter window" in "\n".join(map(str, reported))
+    assert "Correct the data" not in "\n".join(map(str, reported))
 
 
 def test_the_same_hour_last_year() -> None:

@@ -88,7 +88,7 @@ def test_refusals(code: str, hint: str) -> None:
 )
 def test_warnings(code: str, warning: str, reported) -> None:
     value(code)
-    assert warning in "\n".join(reported)
+    assert warning in "\n".join(map(str, reported))
 
 
 def test_powers_keep_their_unit_in_python() -> None:
@@ -122,8 +122,8 @@ def test_requests_log_errors_and_nan(reported) -> None:
     request.test(pd.Series(row), AT)
     assert not reported
     assert request.test(row, AT) == {"a": None, "b": None, "c": True}
-    assert "r:a in 1, r:b in 1" in "\n".join(reported)
-    assert "row['gauge'] is NaN" in "\n".join(reported)
+    assert "r:a in 1, r:b in 1" in "\n".join(map(str, reported))
+    assert "row['gauge'] is NaN" in "\n".join(map(str, reported))
 
 
 def test_a_pandas_offset_points_to_offset_by() -> None:
@@ -146,4 +146,4 @@ def test_a_forgotten_entity_key_is_reported(entity: str, reported) -> None:
     source = f.Source("s", table="lake.s", event_time="at", schema={"user_id": str, "at": "time"})
     counts = f.FeatureView("v", entity=f.Entity(entity), source=source, features={"n": f.count()})
     counts.test([{"user_id": "a", "at": AT}], AT)
-    assert ("Set key='user_id'" in "\n".join(reported)) == (entity != "everyone")
+    assert ("Set key='user_id'" in "\n".join(map(str, reported))) == (entity != "everyone")

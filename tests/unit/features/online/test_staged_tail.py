@@ -158,7 +158,7 @@ def test_errors_of_all_tasks_are_reported(tmp_path: Path, feature: Any) -> None:
     lake.create(source_table_spec(source))
     lake.append(source.table, events_table(source, rows))
     (remark,) = materialize(view, lake, MemoryStore(), CUT, now=CUT, run=run_like_a_cluster).remarks
-    assert ":f in 3 of 4 entities" in remark
+    assert ":f in 3 of 4 entities" in str(remark)
 
 
 def test_tasks_read_columns_that_iceberg_escapes(tmp_path: Path) -> None:

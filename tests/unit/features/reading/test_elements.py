@@ -53,4 +53,4 @@ def test_large_numbers_in_float32_are_errors():
         cast_column(column, numbers, "int")
     cast_column(column, numbers, "time")
     (finding,) = column.remarks.messages()
-    assert (finding.severity, "float32, which rounds" in finding) == ("error", True)
+    assert (finding.severity, "float32, which rounds" in str(finding)) == ("error", True)

@@ -72,7 +72,7 @@ def test_merged_text_is_repeated_and_merged_numbers_are_errors(tmp_path: Path) -
     assert read(path, "k") == (["a", "a", "b"], ())
     values, (finding,) = read(workbook(tmp_path, [1, None, 2], merged="B2:B3"))
     assert (values, finding.severity) == ([1.0, None, 2.0], "error")
-    assert "x has merged cells" in finding
+    assert "x has merged cells" in str(finding)
     assert read(workbook(tmp_path, [1, 2], merged="C2:C3"))[1] == ()
 
 
@@ -83,8 +83,11 @@ def test_rows_that_contradict_their_folder_are_counted(tmp_path: Path) -> None:
     file.write_text("k,x\na,1\na,2\n")
     assert read(tmp_path, "k") == (["a", "a"], ())
     file.write_text("k,x\na,1\nb,2\n,3\n")
-    remarks = ("column k in the file overrides the partition folder k=a in 2 of the rows",)
-    assert read(tmp_path, "k") == (["a", "b", None], remarks)
+    keys, remarks = read(tmp_path, "k")
+    assert keys == ["a", "b", None]
+    assert [*map(str, remarks)] == [
+        "column k in the file overrides the partition folder k=a in 2 of the rows"
+    ]
     spine = MultiFileTable.from_files(list_data_files([tmp_path]), SCHEMA, Format())
     assert pa.concat_tables(spine.tables())["k"].to_pylist() == ["a", "b", None]
     assert spine.remarks.messages() == remarks

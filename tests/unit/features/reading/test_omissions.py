@@ -23,7 +23,7 @@ def read(path: Path, schema: dict[str, str] = SCHEMA) -> tuple[list[dict[str, An
     """The rows of a file, and the remarks."""
     file = TypedRows.from_file(data_file(path), schema, Format())
     rows = [row for table in file.tables() for row in table.to_pylist()]
-    return rows, " ".join(file.remarks.messages())
+    return rows, " ".join(map(str, file.remarks.messages()))
 
 
 def remarks_on(frame: pd.DataFrame, path: Path, schema: dict[str, str] = SCHEMA) -> str:

@@ -28,7 +28,7 @@ def read(path: Path, lines: list[str]) -> tuple[list[str], str]:
     names = lines[0].split(",")
     rows = TypedRows.from_file(data_file(path), dict.fromkeys(names, "str"), Format())
     found = [name for table in rows.tables() for name in table[names[0]].to_pylist()]
-    return found, " ".join(rows.remarks.messages())
+    return found, " ".join(map(str, rows.remarks.messages()))
 
 
 def table(generator: random.Random) -> list[str]:
@@ -82,7 +82,7 @@ def test_a_doubtful_row_is_kept_and_named(tmp_path: Path, line: str, looks: str)
     assert len(found) == 31
     assert remark in remarks
     assert remark in preview(data_file(path), Format()).form
-    assert remark in " ".join(read_tables([path], Format())[0].findings)
+    assert remark in " ".join(map(str, read_tables([path], Format())[0].findings))
 
 
 def test_a_complete_last_row_named_total_is_kept_and_named(tmp_path: Path) -> None:

@@ -35,7 +35,7 @@ def read(
     path.write_text("\n".join(lines) + "\n")
     rows = TypedRows.from_file(data_file(path), schema, Format(times="UTC"))
     found = [row for table in rows.tables() for row in table.to_pylist()]
-    return found, " ".join(rows.remarks.messages())
+    return found, " ".join(map(str, rows.remarks.messages()))
 
 
 @pytest.mark.parametrize("separator", [",", ";", ", "])
@@ -141,7 +141,7 @@ def test_totals_are_left_out_of_workbooks_and_of_files_without_a_schema(tmp_path
     book = write_workbook(tmp_path / "a.xlsx", {"Sales": rows})
     files = MultiFileTable.from_files([data_file(book)], {}, Format())
     assert pa.concat_tables(files.tables())["fee"].to_pylist() == list(range(9))
-    assert files.remarks.messages() == ("a.xlsx: skipped row 10 with totals ('Total')",)
+    assert [*map(str, files.remarks.messages())] == ["a.xlsx: skipped row 10 with totals ('Total')"]
 
 
 def converted(texts: list[Any], dtype: str, **options: Any) -> list[Any]:

@@ -147,7 +147,7 @@ def test_uncommitted_files_of_a_stream_are_skipped_and_reported(tmp_path):
         assert read_in_place(Parquet(folder), schema) == read_by_ingest(folder, schema) == rows
     table = open_external(Source("s", at=Parquet(tmp_path), event_time="at", schema=TIME))
     for remarks in (table.reading_remarks(table.latest(), []), skipped_file_warnings([tmp_path])):
-        assert "part-2.parquet: Spark has not committed" in " ".join(remarks)
+        assert "part-2.parquet: Spark has not committed" in " ".join(map(str, remarks))
     (log / "10").write_text("v1\n{")
     with pytest.raises(BadInput, match="not a valid log"):
         read_by_ingest(tmp_path, schema)

@@ -106,6 +106,6 @@ def test_an_external_folder_gives_the_remarks_of_a_load(tmp_path):
     for name in ("1.parquet", "_late.parquet", "2.parquet.gzip"):
         pq.write_table(local, tmp_path / "k=a" / name)
     clock, folder, skipped = table.reading_remarks(table.latest(), list(SCHEMA))
-    assert "occurred twice" in clock
-    assert "overrides the partition folder k=a in 2 of the rows" in folder
-    assert "skipped k=a/2.parquet.gzip, k=a/_late.parquet." in skipped
+    assert "occurred twice" in str(clock)
+    assert "overrides the partition folder k=a in 2 of the rows" in str(folder)
+    assert "skipped k=a/2.parquet.gzip, k=a/_late.parquet." in str(skipped)

@@ -163,9 +163,9 @@ def test_clocks_that_change_are_told() -> None:
         "26 00:30", "30 01:00", "26 00:45", "26 02:00",
     ]  # fmt: skip
     twice, never = (remarks + ConversionWarnings()).messages()
-    assert "occurred twice" in twice
-    assert twice.endswith("the earlier time was used in 2 of the rows")
-    assert never.endswith("the next time was used in 1 of the rows")
+    assert "occurred twice" in str(twice)
+    assert str(twice).endswith("the earlier time was used in 2 of the rows")
+    assert str(never).endswith("the next time was used in 1 of the rows")
 
 
 @pytest.mark.parametrize(

@@ -146,7 +146,7 @@ def test_a_plan_warns_about_order_and_ids():
     def warnings(**options):
         changed, entity = replace(source, **options), Entity("order", key="id", type=int)
         view = FeatureView("v", entity=entity, source=changed, features={"n": last(col("size"))})
-        return " ".join([*topic_warnings(changed), *topic_warnings(view)])
+        return " ".join(map(str, [*topic_warnings(changed), *topic_warnings(view)]))
 
     assert 'sequence="kafka.offset"' in warnings()
     assert "partitions=1" in warnings(sequence="kafka.offset", event_id="id", partitions=2)

@@ -62,8 +62,8 @@ def test_a_file_with_another_unit_or_zone_is_named(
     assert {finding.code for finding in read(tmp_path, files).findings} == {"inferred"}
     files["s_3"][column] = change(files["s_3"][column])
     (warning,) = [each for each in read(tmp_path, files).findings if each.code == "files-differ"]
-    assert note in warning
-    assert "s_3.csv" in warning
+    assert note in str(warning)
+    assert "s_3.csv" in str(warning)
 
 
 def test_the_encoding_of_one_file_does_not_garble_another(tmp_path: Path) -> None:

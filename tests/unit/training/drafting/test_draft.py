@@ -14,6 +14,7 @@ import pyarrow.csv as csv
 import pytest
 
 from tests.conftest import Tondo
+from tests.support.findings.texts import finding_texts
 from tondo import open as open_store
 from tondo.app.starter.service.from_tables import create_from_tables
 from tondo.features.reading.format import Format
@@ -171,5 +172,5 @@ def test_training_names_an_id_that_grows_with_the_outcome(tmp_path: Path) -> Non
     store.apply(project)
     store.ingest("cases", tmp_path / "cases.csv")
     done = store.train("shop.lost", local=True, rounds=5)
-    assert "number looks like a unique ID" in "".join(done["remarks"])
+    assert "number looks like a unique ID" in "".join(finding_texts(done))
     assert "number looks like a unique ID" in Path(done["page"]).read_text()

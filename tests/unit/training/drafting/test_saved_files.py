@@ -18,6 +18,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from tests.support.features.workbooks import write_workbook
+from tests.support.findings.texts import finding_texts
 from tests.support.training.drafting.saved_files import (
     START,
     Row,
@@ -114,7 +115,7 @@ def test_a_dirty_cell_does_not_hide_times_in_digits(tmp_path: Path, form: str, t
         "time",
         239,
     )
-    assert f"row 8: booked_at is {text!r}" in table.findings[0]
+    assert f"row 8: booked_at is {text!r}" in str(table.findings[0])
 
 
 def test_infinity_is_a_number(tmp_path: Path) -> None:
@@ -273,7 +274,7 @@ def test_the_project_ingests_its_files_as_they_were_drafted(tmp_path: Path) -> N
     store.apply(tmp_path / "trips")
     report = store.ingest("bookings", tmp_path / "trips" / "data" / "bookings")
     assert (report["rows"], report["malformed"]) == (240, 0)
-    assert "skipped row 81 with totals" in " ".join(report["remarks"])
+    assert "skipped row 81 with totals" in " ".join(finding_texts(report))
 
 
 @pytest.mark.parametrize(
