@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,8 @@ import pytest
 
 from tests.support.app.released_home import unpacked, write_full_names
 from tondo.app.installation.compose import open_platform
+from tondo.app.models.service.rebuild import restore_run_inputs
+from tondo.app.runs.service.model_files import copy_to_run, load_project_model
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.training import run_in_process
 
@@ -43,6 +46,21 @@ def test_a_custom_model_predicts(fleet: Path) -> None:
 def test_a_version_is_rebuilt(fleet: Path) -> None:
     ran = run_command("models", "rebuild", "fleet.long:1")
     assert ran.returncode == 0 or "same up to rounding" in " ".join(ran.stderr.split()), ran.stderr
+
+
+def test_committed_and_uploaded_code_loads_after_the_upgrade_step(fleet: Path) -> None:
+    platform = open_platform()
+    upload = copy_to_run(platform.home, fleet / "models/long/model.py", "uploaded")
+    git = ["git", "-c", "user.name=a", "-c", "user.email=a@example.com"]
+    for arguments in (["init"], ["add", "."], ["commit", "--no-gpg-sign", "-m", "Old"]):
+        subprocess.run([*git, *arguments], capture_output=True, check=True)
+    write_full_names(fleet)
+    with platform.gallery() as gallery:
+        version = gallery.get("fleet.long", 1)
+    version = replace(version, lineage=replace(version.lineage, commit="HEAD", dirty=False))
+    with restore_run_inputs(platform, version) as run:
+        assert run.file.read_text().startswith("import features\n")
+    assert load_project_model(platform, upload).family == "fleet.long"
 
 
 def test_a_schedule_trains_the_applied_files_but_a_user_must_change_them(

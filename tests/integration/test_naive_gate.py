@@ -10,8 +10,8 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from tondo.app.client.local import local_store
 from tests.support.findings.texts import finding_texts
+from tondo.app.client.local import local_store
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.runs.commands.training import format_training_result

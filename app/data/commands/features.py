@@ -168,8 +168,7 @@ def get(
     """Read the online features of one entity."""
     keys, fields = parse_pairs(key or (), "--key"), parse_pairs(request or (), "--request")
     data = current_client().get(service, keys, request=fields, text=True, **options)
-    data.pop("remarks", None)  # the output has only the values
-    data.pop("findings", None)
+    data.pop("findings", None)  # the output has only the values
     show_result(data, output, lambda: _format_values(data))
 
 
