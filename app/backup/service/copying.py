@@ -19,6 +19,7 @@ import lmdb
 import orjson
 
 from tondo.app.errors import BadInput, DamagedData, NotFound
+from tondo.app.installation.home import Copied, home_paths
 from tondo.app.times import format_time
 from tondo.features.online.backends import ONLINE_STORES
 
@@ -26,10 +27,8 @@ HOME_FOLDER = "home"
 """The subfolder of a backup that holds the copied files."""
 BACKUP_MANIFEST, DIGESTS_FILE = "backup.json", "SHA256SUMS"
 _FORMAT_VERSION = 1
-_CONTENT_ADDRESSED_FOLDERS = frozenset({"artifacts", "code", "snapshots"})
-"""Folders whose files are immutable and must be copied byte for byte."""
-_EXCLUDED_PATHS = frozenset({"copies", "steps", "lake/locks", "code/staged", "control/features.db"})
-"""Caches and locks, which are not backed up."""
+_CONTENT_ADDRESSED_FOLDERS = home_paths(Copied.BYTE_FOR_BYTE)
+_EXCLUDED_PATHS = {*home_paths(Copied.NEVER), "lake/locks", "code/staged"}
 _TEMPORARY_SUFFIXES = ("lock", "lock.mdb", "-wal", "-shm", "-journal")
 
 

@@ -153,7 +153,7 @@ def copy_home(platform: Platform, copier: BackupCopier, on_progress: ProgressCal
     home = platform.home
     with suppress(Unavailable):  # the newest records stay in PostgreSQL until the next backup
         collect_gateway_audit(platform)
-    names = sorted(path.name for path in home.root.iterdir() if path.name != home.run.name)
+    names = sorted(path.name for path in home.root.iterdir())
     for index, name in enumerate(names):
         on_progress("files", index, len(names))
         copier.copy(name, databases=False)

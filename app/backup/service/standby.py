@@ -33,7 +33,7 @@ from tondo.app.backup.service.object_storage import (
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.gateway_audit import saving_gateway_audit
-from tondo.app.installation.home import Home
+from tondo.app.installation.home import Copied, Home, home_paths
 from tondo.app.installation.other_nodes import home_ownership_lock
 from tondo.app.installation.settings import Settings, single_node_settings
 from tondo.app.times import format_time
@@ -42,10 +42,7 @@ from tondo.features.system.files import atomic_write
 from tondo.features.system.storage import Storage, open_storage
 from tondo.serving.logs import log_as_json
 
-_REPLICATED_FOLDERS = (
-    *("checks", "control", "erasures", "keys", "llm", "mlflow", "reports", "runs"),
-    *("statistics", "training-sets"),
-)
+_REPLICATED_FOLDERS = sorted({path.partition("/")[0] for path in home_paths(Copied.TO_STANDBY)})
 _STORAGE_PREFIX = "home"
 _log = logging.getLogger("tondo.standby")
 FileFingerprint = tuple[tuple[int, int], ...]
