@@ -280,7 +280,7 @@ def test_nothing_is_pickled(all_modules: list[Any]) -> None:
 
 
 def test_only_compose_chooses_implementations(modules: list[Any]) -> None:
-    """Above the rooms, only compose.py (and a benchmark of one store) names a kind of store."""
+    """Above the rooms, only compose.py (and a benchmark of one store) imports a kind of store."""
     chosen = [
         f"{module.path} imports {name}"
         for module in modules
