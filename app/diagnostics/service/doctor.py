@@ -326,10 +326,10 @@ def _missed_writes(platform: Platform) -> Iterator[tuple[str, list[str]]]:
     settings = platform.settings.online
     for kind in settings.stores:
         if find_views := ONLINE_STORES[kind].missed_writes:
-            locate = platform.online().locate
             for name, views in find_views(settings, platform.clock).items():
                 # Materializing a view that is in another store would not rewrite its markers here.
                 view_ids = (view for view in views if not view.endswith(RESERVATION_SUFFIX))
+                locate = platform.online().locate
                 yield name, [view for view in view_ids if locate(view).store == kind]
 
 
