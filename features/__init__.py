@@ -9,15 +9,15 @@ if __name__ == "features":  # in a checkout, this would load every module twice
 
 TYPE_CHECKING = False  # importing `typing` would take longer than this module
 if TYPE_CHECKING:
+    from tondo.features.authoring import FeatureView, Label, RequestView, Source
     from tondo.features.definitions.derivations import RayData, Select
     from tondo.features.definitions.expectations import Expect
     from tondo.features.definitions.external_tables import Delta, Iceberg, Orc, Parquet, Query
     from tondo.features.definitions.horizon import Horizon, forecast_time
-    from tondo.features.definitions.labels import Label
     from tondo.features.definitions.library import Library, resolve
     from tondo.features.definitions.plan import ServicePlan
-    from tondo.features.definitions.sources import Entity, Source
-    from tondo.features.definitions.views import FeatureService, FeatureView, RequestView, ViewRole
+    from tondo.features.definitions.sources import Entity
+    from tondo.features.definitions.views import FeatureService, ViewRole
     from tondo.features.durations import Duration, days, hours, milliseconds, minutes, seconds
     from tondo.features.errors import (
         BadInput,
@@ -166,7 +166,9 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
             "language.aggregate_functions": "approx_distinct approx_quantiles count "
             "distinct first histogram last max mean min stddev sum top_k variance "
             "corr cov decayed_mean decayed_sum kurtosis median mode quantile skew slope",
-            "definitions": "Entity FeatureService FeatureView RequestView Source ViewRole",
+            "authoring": "FeatureView Label RequestView Source",
+            "definitions.sources": "Entity",
+            "definitions.views": "FeatureService ViewRole",
             "language.previous": "previous",
             "language.python_functions": "function",
             "durations": "Duration days hours milliseconds minutes seconds",
@@ -179,7 +181,6 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
             "language.functions.lists": "concat_list",
             "language.functions.numbers": "atan2",
             "definitions.horizon": "Horizon forecast_time",
-            "definitions.labels": "Label",
             "definitions.library": "Library resolve",
             "definitions.external_tables": "Delta Iceberg Orc Parquet Query",
             "definitions.plan": "ServicePlan",

@@ -12,7 +12,7 @@ disable_telemetry()  # before any module here imports ONNX Runtime or Hugging Fa
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from tondo.features.definitions.labels import Label
+    from tondo.features.authoring import Label
     from tondo.features.offline.training_set import TrainingSet, load_training_set
     from tondo.training.canvas import CanvasModel, Gates, Resources, Spine
     from tondo.training.definition.candidates import Candidates, Nearest
@@ -52,7 +52,7 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
             "splits": "RandomSplit RollingSplit TimeSplit",
             "trainers.own_code": "custom_model",
             "trainers.sklearn": "fit_sklearn",
-            ".features.definitions.labels": "Label",
+            ".features.authoring": "Label",
             ".features.offline.training_set": "TrainingSet load_training_set",
         },
     )

@@ -23,7 +23,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.visibility import Visibility
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
-from tondo.features.definitions.views import FeatureView, RequestView
+from tondo.features.definitions.views import FeatureView, RequestView, joined_views
 from tondo.features.values.naming import declared_table
 from tondo.serving.prediction_logs.buffer import base_table_name, table_name
 
@@ -175,7 +175,7 @@ class DataRights:
         """Yields the resources whose values a resource returns."""
         if isinstance(source := resource.definition, Source):
             # A derived table has rows of its own. Its inputs are checked when it is derived.
-            yield from (f"FeatureView/{join.view.name}" for join in source.joined_views)
+            yield from (f"FeatureView/{join.view.name}" for join in joined_views(source))
         elif resource.kind == "Experiment":
             if deployment := served_models(self._resources).get(resource.spec["model"]):
                 yield deployment.address
@@ -188,8 +188,8 @@ class DataRights:
         address = f"FeatureView/{view.name}"
         if self._was_applied(view) and (address in shared_addresses or self.can_read(address)):
             return True
-        joined_views = (join.view for join in view.source.joined_views)
-        return self._can_read_rows(view.source) and all(map(self._can_read_view, joined_views))
+        views = (join.view for join in joined_views(view.source))
+        return self._can_read_rows(view.source) and all(map(self._can_read_view, views))
 
     def _was_applied(self, view: FeatureView | RequestView) -> bool:
         """Whether a view is a version of the one that has its name, and from the same project."""

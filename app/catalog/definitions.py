@@ -18,6 +18,7 @@ from tondo.features.definitions.views import (
     RequestView,
     ServiceMember,
     ViewRole,
+    joined_views,
 )
 
 Part = TypeVar("Part", Entity, Source, FeatureView, RequestView)
@@ -43,7 +44,7 @@ def _dependency_order(resource: Resource) -> tuple[bool, int, int]:
 
 
 def _nesting_depth(source: Source) -> int:
-    nested_sources = (*source.inputs.values(), *(join.view.source for join in source.joined_views))
+    nested_sources = (*source.inputs.values(), *(join.view.source for join in joined_views(source)))
     return max((1 + _nesting_depth(each) for each in nested_sources), default=0)
 
 
@@ -145,7 +146,7 @@ def _refresh_nested(
         return member if isinstance(member, str) else refresh(member)
 
     if isinstance(definition, Source):
-        views = [replace(join, view=refresh(join.view)) for join in definition.joined_views]
+        views = [replace(join, view=refresh(join.view)) for join in joined_views(definition)]
         return map_inputs(replace(definition, joins=views) if views else definition, refresh)
     if isinstance(definition, FeatureView):
         return replace(

@@ -12,7 +12,7 @@ from tondo.app.catalog.selecting import is_glob_pattern
 from tondo.app.catalog.served_models import uses_as_fallback
 from tondo.app.catalog.specs import DRIFT
 from tondo.features.definitions.sources import Source
-from tondo.features.definitions.views import FeatureService, FeatureView, RequestView
+from tondo.features.definitions.views import FeatureService, FeatureView, RequestView, joined_views
 
 
 def find_dependents(resource: Resource, others: Iterable[Resource]) -> list[str]:
@@ -47,7 +47,7 @@ def direct_dependencies(resource: Resource) -> set[str]:
         return set()  # deleted together with its deployment
     definition = resource.definition
     if isinstance(definition, Source):
-        views = {f"FeatureView/{join.view.name}" for join in definition.joined_views}
+        views = {f"FeatureView/{join.view.name}" for join in joined_views(definition)}
         return views | {f"Source/{source.name}" for source in definition.inputs.values()}
     if isinstance(definition, FeatureView):
         return {f"Entity/{definition.entity.name}", f"Source/{definition.source.name}"}

@@ -9,9 +9,9 @@ from typing import cast
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.results import DerivationFields
 from tondo.app.errors import DefinitionError
-from tondo.features.definitions.derivations import Derivation, Select, upstream_sources
+from tondo.features.definitions.derivations import RayData, Select, upstream_sources
 from tondo.features.definitions.library import Library
-from tondo.features.definitions.sources import Source
+from tondo.features.definitions.sources import Derivation, Source
 from tondo.features.durations import duration
 
 
@@ -23,7 +23,7 @@ def describe_derivation(derivation: Derivation) -> DerivationFields:
         fields["sql"] = dedent(derivation.sql).strip()
         if derivation.memory is not None:
             fields["memory"] = int(derivation.memory)
-    else:
+    elif isinstance(derivation, RayData):
         fields["function"], fields["digest"] = derivation.code.name, derivation.code.digest
     if derivation.lookback is not None:
         fields["lookback"] = duration(derivation.lookback)

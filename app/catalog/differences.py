@@ -11,16 +11,18 @@ from tondo.app.catalog.default_slo import with_default_slo
 from tondo.app.catalog.derivations import describe_derivation
 from tondo.app.catalog.model_differences import CODE_FIELD, format_value
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.results import (
-    FieldDifference,
-    ResourceChange,
-    ResourceDiff,
-)
+from tondo.app.catalog.results import FieldDifference, ResourceChange, ResourceDiff
 from tondo.app.catalog.specs import readable_spec
 from tondo.features.definitions.derivations import RayData, Select
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
-from tondo.features.definitions.views import Definition, FeatureService, FeatureView, ViewRole
+from tondo.features.definitions.views import (
+    Definition,
+    FeatureService,
+    FeatureView,
+    ViewRole,
+    joined_views,
+)
 from tondo.features.durations import duration
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Expr
@@ -154,7 +156,7 @@ def _nested_definitions(resource: Resource | None) -> dict[str, Any]:
     definition = resource.definition if resource is not None else None
     parts: list[Any] = []
     if isinstance(definition, Source):
-        parts = [*(join.view for join in definition.joined_views), *definition.inputs.values()]
+        parts = [*(join.view for join in joined_views(definition)), *definition.inputs.values()]
     elif isinstance(definition, FeatureView):
         parts = [definition.entity, definition.source]
     elif isinstance(definition, FeatureService):

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource
 from tondo.app.catalog.run_status import family_from_run_id
-from tondo.features.definitions.fingerprint import matches_fingerprint
+from tondo.features.definitions.comparison import matches_fingerprint
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Entity, Source
@@ -21,6 +21,8 @@ from tondo.features.definitions.views import (
     RequestView,
     ServiceMember,
     ViewRole,
+    joined_views,
+    kind_of,
 )
 from tondo.features.language.derivation import feature_references
 from tondo.features.online.view_ids import base_view_id
@@ -147,7 +149,7 @@ class Inventory:
         """Returns a ``ViewUse`` for each view joined to a source."""
         return [
             self._build_view_use(join.view, join.key_columns, source)
-            for join in source.item.joined_views
+            for join in joined_views(source.item)
         ]
 
     def service_uses(self, name: str) -> list[ViewUse]:
@@ -234,7 +236,7 @@ class Inventory:
             RequestView: self.requests,
             FeatureService: self.services,
         }
-        versions: list[OwnedVersion[Any]] = versions_by_type[type(definition)][definition.name]
+        versions: list[OwnedVersion[Any]] = versions_by_type[kind_of(definition)][definition.name]
         return versions
 
     def _view_entity(self, view: OwnedVersion[FeatureView]) -> EntityId:

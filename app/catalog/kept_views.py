@@ -8,14 +8,14 @@ from pathlib import Path
 
 import orjson
 
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.fingerprint import input_options
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.sources import Source
-from tondo.features.definitions.views import FeatureView
+from tondo.features.definitions.views import FeatureView, joined_views
 from tondo.features.errors import DefinitionError, NotFound
 from tondo.features.findings import Finding
 from tondo.features.lineage.columns import columns_read, provides
@@ -62,7 +62,7 @@ def was_applied(view: FeatureView, history: Sequence[FeatureView]) -> bool:
 def frozen_reason(view: FeatureView, library: Library) -> str:
     """Returns why an earlier view can no longer get new rows, or "" if it can."""
     applied = {source.name: source for source in library.sources()}
-    for each in (view, *(join.view for join in view.source.joined_views)):
+    for each in (view, *(join.view for join in joined_views(view.source))):
         source = each.source
         if reason := _frozen_source(source, each.columns_read(), applied):
             return reason

@@ -26,7 +26,7 @@ from tondo.app.catalog.inventory import (
 from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.request_events import own_columns
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Entity, Source
-from tondo.features.definitions.views import FeatureView
+from tondo.features.definitions.views import FeatureView, joined_views
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import declared_table
 
@@ -139,7 +139,7 @@ class KeyLineage:
         if any(map(self.reads_entity, source.inputs.values())):
             return True
         return self.has_entity(source.table) or any(
-            self.reads_entity(join.view.source) for join in source.joined_views
+            self.reads_entity(join.view.source) for join in joined_views(source)
         )
 
     def derived_tables(self) -> dict[str, list[Source]]:

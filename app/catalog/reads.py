@@ -8,7 +8,7 @@ from typing import Any
 
 from tondo.app.catalog.resources import Resource
 from tondo.features.definitions.sources import Source
-from tondo.features.definitions.views import FeatureService, FeatureView, ViewRole
+from tondo.features.definitions.views import FeatureService, FeatureView, ViewRole, joined_views
 from tondo.features.values.topic_urls import broker_urls
 
 
@@ -44,7 +44,7 @@ def is_under_any_root(address: str, roots: Collection[str]) -> bool:
 def _walk_sources(definition: Any) -> Iterator[Source]:
     if isinstance(definition, Source):
         yield definition
-        for part in (*definition.joined_views, *definition.inputs.values()):
+        for part in (*joined_views(definition), *definition.inputs.values()):
             yield from _walk_sources(part)
     elif isinstance(definition, ViewRole):
         yield from _walk_sources(definition.view)

@@ -16,8 +16,10 @@ from tondo.app.catalog.specs import SPEC_TYPES, invalid_field_path, readable_spe
 from tondo.app.catalog.yaml_locations import YamlDocument, read_documents
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.row_values import redact_row_values
-from tondo.features.definitions.fingerprint import fingerprint_of, semantic_data
-from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
+from tondo.features.definitions.comparison import semantic_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.fingerprint import fingerprint_of
+from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import Definition, FeatureService, FeatureView, RequestView
 from tondo.features.values.naming import did_you_mean

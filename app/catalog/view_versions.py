@@ -19,9 +19,9 @@ from tondo.app.catalog.resources import Resource, StoredResource
 from tondo.app.catalog.specs import AdapterSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.grid import Grid
 from tondo.features.definitions.library import Library
-from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureService, FeatureView, RequestView
 from tondo.training.gallery import Gallery, ModelVersion, having

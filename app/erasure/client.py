@@ -43,7 +43,7 @@ class RemoteEraser:
 
     def select(self, entity: str, read_keys: Callable[[Entity], Subject]) -> Subject:
         """Reads the keys on this machine, so that their file is never uploaded."""
-        from tondo.features.definitions.serial import from_data
+        from tondo.features.definitions.decoding import from_data
 
         with usage():
             found = self._client._erasable_entity(entity)

@@ -22,7 +22,7 @@ from tondo.app.access.keys import exclusive_file_lock
 from tondo.app.errors import Conflict, DamagedData
 from tondo.app.installation.cluster import running_cluster
 from tondo.app.installation.home import Home
-from tondo.features.definitions.serial import from_data
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.subject import Subject
 from tondo.features.errors import ErasureInProgress, StreamPaused
 from tondo.features.online.reads.erasure_mask import ErasureMask, StaleView, ViewMask

@@ -21,7 +21,8 @@ from tondo.app.installation.erasure_checks import (
     reported_tables,
     sources_with_keys,
 )
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import Definition, FeatureView
 from tondo.features.erasures.ledger import ErasureLedger

@@ -20,9 +20,9 @@ from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.previous_events import with_previous
 from tondo.features.batch.tile_updates import tile_updates
-from tondo.features.definitions.joined import with_features
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.views import with_features
 from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.store import Cell, Head, OnlineStore, Version
 from tondo.features.online.view_ids import view_id

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from tondo.features.algebra.compiled import CompiledAggregation
 from tondo.features.algebra.decay import Decayed
 from tondo.features.algebra.moments import Moments
 from tondo.features.algebra.ranking import Quantile
 from tondo.features.batch import decay, distinct, groups, moments, picks, ranking
 from tondo.features.batch.coarse_quantiles import is_rounding_coarse
+from tondo.features.batch.event_values import EventValues
 from tondo.features.batch.queries import Ints
 from tondo.features.batch.sums import AggregateResult, count_events
-
-if TYPE_CHECKING:
-    from tondo.features.batch.series import EventValues
 
 
 def aggregate_values(

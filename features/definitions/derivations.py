@@ -6,22 +6,22 @@ import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import KW_ONLY, InitVar, dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeAlias, cast
+from typing import Any, cast
 
+from tondo.features.definitions.serial import stored_as
+from tondo.features.definitions.sources import Derivation, Source
 from tondo.features.definitions.sql_text import sql_tokens
 from tondo.features.errors import DefinitionError
 from tondo.features.values.checks import check_type, set_fields, validate_duration
-from tondo.features.values.frozen import ByValue, FrozenMap
-
-if TYPE_CHECKING:
-    from tondo.features.definitions.sources import Source
+from tondo.features.values.frozen import FrozenMap
 
 _MIN_MEMORY = 32_000_000
 _QUERY_STARTS = frozenset({"select", "with", "from", "pivot", "unpivot", "("})
 
 
+@stored_as("select", "inputs")
 @dataclass(frozen=True, slots=True, eq=False)
-class Select(ByValue):
+class Select(Derivation):
     """Computes a source's rows with one DuckDB ``SELECT``, in UTC.
 
     Args:
@@ -59,7 +59,12 @@ class Select(ByValue):
             )
         _set_options(self)
 
+    def check_source(self, source: Source) -> None:
+        """Raises DefinitionError if the source's other options do not go with ``derived``."""
+        _check_derived_source(source)
 
+
+@stored_as("captured_function")
 @dataclass(frozen=True, slots=True)
 class CapturedFunction:
     """A function's name, and the digest of the bundle with its code, files and requirements."""
@@ -68,8 +73,9 @@ class CapturedFunction:
     digest: str
 
 
+@stored_as("ray_data", "inputs")
 @dataclass(frozen=True, slots=True, eq=False)
-class RayData(ByValue):
+class RayData(Derivation):
     """Computes a source's rows with a function from one ``ray.data.Dataset`` per input to one.
 
     Args:
@@ -107,13 +113,14 @@ class RayData(ByValue):
         bundle = capture(self.function, files=files, requirements=requirements)
         set_fields(self, function=CapturedFunction(self.function.__name__, bundle.digest))
 
+    def check_source(self, source: Source) -> None:
+        """Raises DefinitionError if the source's other options do not go with ``derived``."""
+        _check_derived_source(source)
+
     @property
     def code(self) -> CapturedFunction:
         """The function's name and digest."""
         return cast(CapturedFunction, self.function)
-
-
-Derivation: TypeAlias = Select | RayData
 
 
 def bind_inputs(function: Callable[..., Any], inputs: Mapping[str, Any]) -> Callable[[], Any]:
@@ -147,7 +154,7 @@ def map_inputs(source: Source, convert: Callable[[Source], Source]) -> Source:
     inputs = {name: convert(input) for name, input in source.inputs.items()}
     if source.derived is None or all(inputs[name] is source.inputs[name] for name in inputs):
         return source
-    return replace(source, derived=replace(source.derived, inputs=inputs))
+    return replace(source, derived=replace(cast("Select | RayData", source.derived), inputs=inputs))
 
 
 def with_columns(source: Source, columns: Collection[str]) -> Source:
@@ -167,10 +174,8 @@ def upstream_sources(source: Source) -> list[Source]:
     return list({each.name: each for each in sources}.values())
 
 
-def check_derived_source(source: Source) -> None:
-    """Raises DefinitionError if a source's other options do not go with ``derived``."""
+def _check_derived_source(source: Source) -> None:
     context = f"source {source.name!r}"
-    check_type(context, "derived", source.derived, Select | RayData)
     for option in ("at", "stream", "topic", *source.format.given()):
         if option != "times" and getattr(source, option) is not None:
             raise DefinitionError(
@@ -226,8 +231,6 @@ def _unprefixed_name(source: Source) -> str:
 
 
 def _name_inputs(context: str, inputs: Any) -> dict[str, Source]:
-    from tondo.features.definitions.sources import Source
-
     sources = list(inputs.values()) if isinstance(inputs, Mapping) else inputs
     is_list = isinstance(sources, list | tuple) and sources
     if not is_list or not all(isinstance(source, Source) for source in sources):

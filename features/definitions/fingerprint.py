@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import hashlib
+from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from typing import Any
 
-from tondo.features.definitions.derivations import Select
-from tondo.features.definitions.joined import joined_column, with_features
-from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.derivations import RayData, Select
 from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.sql_text import sql_tokens
-from tondo.features.definitions.views import FeatureService, FeatureView, RequestView, ViewRole
+from tondo.features.values.checks import set_fields
+from tondo.features.values.frozen import ByValue
 from tondo.features.values.naming import declared_table
 
 METADATA_FIELDS = frozenset({"description", "owner", "tags", "deprecated"})
@@ -26,82 +26,34 @@ _LAYOUT_FIELDS = frozenset({"bucket_by", "expect", "keep", "partitions", "topic"
 _UNHASHED_INPUT_FIELDS = ("joins", "name", "schema")
 
 
-def fingerprint_of(definition: Any) -> str:
-    """Hashes a definition's computation and returns a 12-digit SHA-256 hex prefix."""
-    return hashlib.sha256(to_canonical_json(fingerprint_data(definition))).hexdigest()[:12]
+class Computed(ByValue, ABC):
+    """Base class of the definitions and plans that compute feature values."""
 
+    __slots__ = ("_fingerprint",)
 
-def matches_fingerprint(view: FeatureView | RequestView, fingerprint: str) -> bool:
-    """Whether the view has this fingerprint. Always true while its source has no schema."""
-    is_open = isinstance(view, FeatureView) and view.source.is_open
-    return is_open or view.fingerprint == fingerprint
+    @property
+    def fingerprint(self) -> str:
+        """A 12-digit hex hash of the computation. Descriptions do not affect it."""
+        fingerprint: str | None = getattr(self, "_fingerprint", None)
+        if fingerprint is None:  # definitions are immutable, so it is computed once
+            set_fields(self, _fingerprint=(fingerprint := fingerprint_of(self)))
+        return fingerprint
 
-
-def plan_covers(wide: ServicePlan, narrow: ServicePlan) -> bool:
-    """Checks whether plan ``wide`` computes all of plan ``narrow``'s outputs identically."""
-    return _plan_signature(narrow) <= _plan_signature(wide)
-
-
-def _plan_signature(plan: ServicePlan) -> set[tuple[Any, ...]]:
-    feature_views = {
-        (
-            view_plan.role,
-            view_plan.view.fingerprint,
-            view_plan.key_columns,
-            *plan.keys_of(view_plan.role),
-        )
-        for view_plan in plan.views
-    }
-    request_views = {
-        (view_plan.view.name, view_plan.view.fingerprint) for view_plan in plan.requests
-    }
-    return {
-        *feature_views,
-        *request_views,
-        *((output.column, output.dtype) for output in plan.outputs),
-    }
+    @abstractmethod
+    def hashed_data(self) -> Any:
+        """Returns the serialized parts that determine the values."""
 
 
 def fingerprint_data(definition: Any) -> Any:
-    """Returns the parts of a definition or plan that determine its values.
-
-    Only the source columns that a view reads are included, so adding a column does not change the
-    view's fingerprint.
-    """
-    data = strip_metadata(to_data(definition))
-    if isinstance(definition, (FeatureView, RequestView)):
-        features = ([name, strip_metadata(to_data(f))] for name, f in definition.features.items())
-        data["features"] = sorted(features)
-    if isinstance(definition, FeatureView):
-        data["source"] = _source_data(definition)
-    if isinstance(definition, ServicePlan):
-        for name in ("grid", "horizon"):  # they choose the times, not the values at a time
-            data.pop(name, None)
-        for view_data, plan in zip(data["views"], definition.views, strict=True):
-            view_data["view"] = fingerprint_data(plan.view)
-    return data
+    """Returns the parts of a definition, expression or plan that determine its values."""
+    if isinstance(definition, Computed):
+        return definition.hashed_data()
+    return strip_metadata(to_data(definition))
 
 
-def semantic_data(definition: Any) -> Any:
-    """Like ``fingerprint_data``, but also ignores a query's layout and a service's unread columns.
-
-    Released fingerprints of sources and services include both.
-    """
-    data = fingerprint_data(definition)
-    if isinstance(definition, FeatureService):
-        for member, entry in zip(definition.views, data["views"], strict=True):
-            if isinstance(member, ViewRole):
-                entry["view"]["source"] = _source_data(member.view)
-            elif isinstance(member, FeatureView):
-                entry["source"] = _source_data(member)
-    return _with_sql_tokens(data) if isinstance(definition, Source) else data
-
-
-def _with_sql_tokens(data: Any) -> Any:
-    if isinstance(data, dict):
-        data = {name: _with_sql_tokens(value) for name, value in data.items()}
-        return data | {"sql": sql_tokens(data["sql"])} if data.get("is") == "select" else data
-    return [*map(_with_sql_tokens, data)] if isinstance(data, list) else data
+def fingerprint_of(definition: Any) -> str:
+    """Hashes a definition's computation and returns a 12-digit SHA-256 hex prefix."""
+    return hashlib.sha256(to_canonical_json(fingerprint_data(definition))).hexdigest()[:12]
 
 
 def strip_metadata(data: Any) -> Any:
@@ -127,7 +79,7 @@ def derivation_digest(source: Source) -> str:
 def _derivation_data(source: Source) -> Any:
     """Omits the lookback, which changes no row, and input schemas, which may be inferred later."""
     derived = source.derived
-    assert derived is not None, source.name
+    assert isinstance(derived, Select | RayData), source.name
     inputs = [(name, input_options(input)) for name, input in source.inputs.items()]
     if isinstance(derived, Select):
         return {"sql": sql_tokens(derived.sql), "inputs": dict(inputs), "times": source.times}
@@ -136,10 +88,11 @@ def _derivation_data(source: Source) -> Any:
 
 def input_options(source: Source) -> dict[str, Any]:
     """Returns the options that decide which rows a derived table gets from this source."""
-    return {k: v for k, v in _source_options(source).items() if k not in _UNHASHED_INPUT_FIELDS}
+    return {k: v for k, v in source_options(source).items() if k not in _UNHASHED_INPUT_FIELDS}
 
 
-def _source_options(source: Source) -> dict[str, Any]:
+def source_options(source: Source) -> dict[str, Any]:
+    """Returns a source's serialized options, without those that do not affect its values."""
     ignored_fields = _LAYOUT_FIELDS | _FORMAT_FIELDS if source.at is None else _LAYOUT_FIELDS
     data = {k: v for k, v in strip_metadata(to_data(source)).items() if k not in ignored_fields}
     if source.before_image is None:
@@ -147,27 +100,3 @@ def _source_options(source: Source) -> dict[str, Any]:
     if source.derived is not None:
         data |= {"derived": derivation_digest(source), "table": declared_table(source.table)}
     return data
-
-
-def _source_data(view: FeatureView) -> Any:
-    source: Source = view.source
-    data = _source_options(source)
-    used_columns = set(view.columns_read())
-    if source.schema is not None:
-        data["schema"] = sorted(
-            [n, dtype] for n, dtype in source.schema.items() if n in used_columns
-        )
-    if data.pop("joins", None) and (join_data := _join_data(source, used_columns)):
-        data["joins"] = join_data
-    return data
-
-
-def _join_data(source: Source, used_columns: set[str]) -> list[Any]:
-    """Returns the fingerprint data for the joins that ``used_columns`` depend on."""
-    joins = []
-    for join in source.joined_views:
-        features = [n for n in join.view.features if joined_column(join.role, n) in used_columns]
-        if features:
-            view_data = fingerprint_data(with_features(join.view, features))
-            joins.append([join.role, list(join.key_columns), view_data])
-    return joins

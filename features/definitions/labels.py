@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, replace
 from datetime import date, timedelta
-from typing import Any
+from typing import NamedTuple
 
+from tondo.features.definitions.creations import collect_creations
 from tondo.features.definitions.hints import SuggestsAttributes, reject_frame
 from tondo.features.definitions.periods import (
     Period,
@@ -16,15 +17,25 @@ from tondo.features.definitions.periods import (
     validate_time,
     validate_zone,
 )
+from tondo.features.definitions.serial import stored_as
 from tondo.features.definitions.sources import Entity, Source
+from tondo.features.definitions.views import Feature, FeatureView, feature_quantities, joined_views
+from tondo.features.definitions.window_checks import MAX_ENDING_HOPS
 from tondo.features.durations import duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregation_types import check_aggregation_inputs
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.composition import aggregations_in
-from tondo.features.language.derivation import check_expr_size, error_context, feature_references
+from tondo.features.language.composition import aggregations_in, map_leaves
+from tondo.features.language.derivation import (
+    check_expr_size,
+    error_context,
+    feature_references,
+    infer_derived_types,
+)
 from tondo.features.language.expressions import (
+    Aggregated,
     Expr,
+    Ref,
     reject_incomplete_when,
     to_expr,
     uses_query_time,
@@ -32,6 +43,7 @@ from tondo.features.language.expressions import (
 )
 from tondo.features.language.previous import reject_previous
 from tondo.features.language.python_calls import calls_python
+from tondo.features.language.units import Units
 from tondo.features.values.checks import (
     as_name_tuple,
     check_choice,
@@ -42,29 +54,15 @@ from tondo.features.values.checks import (
 from tondo.features.values.dtypes import DType
 from tondo.features.values.frozen import ByValue, FrozenMap
 from tondo.features.values.naming import did_you_mean
+from tondo.features.values.windows import default_hop
 
 
+@stored_as("label", "on")
 @dataclass(frozen=True, slots=True, eq=False)
 class Label(ByValue, SuggestsAttributes):
     """An outcome to predict: an aggregation of the events in a window after each row.
 
-    For example: ``Label(purchases, count() == 0, within=days(60), on="customer_id")``.
-
-    Args:
-        source: The source of the events.
-        outcome: An aggregation without ``over``, or an expression of several. Outside them,
-            ``col`` reads the row and ``query_time()`` is its time. An empty sum is 0.
-        within: The length of the window: a duration, or calendar months such as ``"1mo"``.
-        on: The key that matches rows with events: an entity, one or more columns, or a mapping
-            from the rows' columns to the source's.
-        after: How long after the row the window starts.
-        wait: How long after the window's end events may still become known. Defaults to 0 if
-            they are known when they happen, and otherwise to the source's ``lateness``.
-        closed: Whether the window includes its start (``"left"``) or its end (``"right"``).
-            Defaults to ``"right"`` for rows that are the source's events, and else to ``"left"``.
-        zone: The time zone whose calendar counts days and months. Otherwise a day is 24 hours.
-        complete_from: The time from which the source has all events. Defaults to its first event.
-        complete_until: The time up to which it has all events. Defaults to its last event.
+    ``tondo.features.Label`` extends it, and documents the fields.
     """
 
     source: Source
@@ -93,9 +91,7 @@ class Label(ByValue, SuggestsAttributes):
             self._set_keys()
         self._set_times(context)
         if not self.source.is_open:
-            from tondo.features.labels.plan import check_types
-
-            check_types(self)
+            _check_types(self)
 
     def _set_outcome(self) -> None:
         reject_incomplete_when(self.outcome)
@@ -223,18 +219,84 @@ class Label(ByValue, SuggestsAttributes):
         text += f", starting after {format_period(self.after)}" if self.after else ""
         return text + (f", known {duration(self.wait_us)} later" if self.wait_us else "")
 
-    def test(
-        self, rows: Any, at: Any, key: Any = None, request: Any = None, *, times: str | None = None
-    ) -> Any:
-        """Computes one row's label from in-memory events, which are assumed to be complete.
 
-        Args:
-            rows: Source rows: a pandas or Polars frame, an Arrow table, or a list of dicts.
-            at: The row's time: a datetime with a time zone, or µs since 1970.
-            key: The row's key: a value, a tuple or a dict. Optional if all events have one key.
-            request: The row's columns, if the outcome reads any.
-            times: The time zone of naive times and dates. Defaults to the source's ``times``.
-        """
-        from tondo.features.labels.in_memory import test_label
+def label_source(label: Label) -> Source:
+    """Returns the source as a label reads it: an event that is too late for features may count."""
+    source = label.source
+    needs_keep = any(join.view.source.keep for join in joined_views(source))
+    with collect_creations(None):
+        return replace(source, lateness=None, keep=source.keep if needs_keep else None)
 
-        return test_label(self, rows, at, key, request, times)
+
+def max_wait(label: Label) -> int:
+    """Returns the longest wait (µs) that a plan supports, allowing for short calendar windows."""
+    return MAX_ENDING_HOPS * default_hop(nominal_length(label) * 3 // 4) - 1
+
+
+def nominal_length(label: Label) -> int:
+    """Returns the length of the longest window, in µs."""
+    return Period.of(label.within).longest
+
+
+def named_aggregations(label: Label) -> dict[str, Aggregation]:
+    """Returns the outcome's aggregations, each with a name."""
+    return {f"{a.kind}{i or ''}": a for i, a in enumerate(aggregations_in(label.outcome))}
+
+
+def label_view(label: Label, features: Mapping[str, Feature]) -> FeatureView:
+    """Returns a view with these features of the label's events, by the label's key."""
+    keys = {f"key_{index}": column for index, column in enumerate(label.keys.values())}
+    with collect_creations(None):
+        entity = Entity("label", key=[*keys], type=[*label.key_types.values()])
+        source = label_source(label)
+        return FeatureView(
+            "label", entity=entity, source=source, features=features, hop=1, key=keys
+        )
+
+
+def _check_types(label: Label) -> None:
+    """Raises DefinitionError if the label does not fit its source's schema."""
+    if label.wait_us > max_wait(label):
+        raise DefinitionError(
+            f"a wait of {duration(label.wait_us)} is too long for such a short label window",
+            f"Set wait= to less than {duration(max_wait(label) + 1)}, or use a longer within=.",
+        )
+    if to_expr(label.outcome).names():  # the types of the row's columns are not known yet
+        aggregation_view(label)
+    else:
+        type_outcome(label, {})
+
+
+def windowed_aggregations(label: Label) -> dict[str, Aggregation]:
+    """Returns a label's aggregations by name, with windows of about its length."""
+    length = nominal_length(label)
+    return {name: replace(each, window=length) for name, each in named_aggregations(label).items()}
+
+
+def aggregation_view(label: Label) -> FeatureView:
+    """Returns a view of the outcome's aggregations."""
+    return label_view(label, windowed_aggregations(label))
+
+
+class TypedOutcome(NamedTuple):
+    """An outcome that refers to its aggregations as ``@name``, and the types of its inputs."""
+
+    expr: Expr
+    schema: dict[str, DType]
+    dtype: DType
+
+
+def type_outcome(label: Label, row_types: Mapping[str, DType]) -> TypedOutcome:
+    """Types a label's outcome for rows with the given columns. Raises DefinitionError."""
+    view = aggregation_view(label)
+    names = {aggregation: name for name, aggregation in named_aggregations(label).items()}
+
+    def to_reference(leaf: Expr) -> Expr:
+        return Ref(names[leaf.aggregation]) if isinstance(leaf, Aggregated) else leaf
+
+    features = {"outcome": map_leaves(to_expr(label.outcome), to_reference)}
+    units = Units(row_types, feature_quantities(view))
+    features = units.convert_all("label", features, ["outcome"])
+    schema = {**row_types, **{f"@{n}": dtype for n, dtype in view.dtypes().items()}}
+    dtype = infer_derived_types("label", features, ("outcome",), schema)["outcome"]
+    return TypedOutcome(features["outcome"], schema, dtype)

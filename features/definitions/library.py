@@ -7,14 +7,11 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import Any, TypeVar
 
+from tondo.features.definitions.comparison import matches_fingerprint
 from tondo.features.definitions.derivations import map_inputs
-from tondo.features.definitions.fingerprint import matches_fingerprint, strip_metadata
+from tondo.features.definitions.fingerprint import strip_metadata
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.resolution import (
-    ServiceMembers,
-    resolve_service,
-    to_feature_service,
-)
+from tondo.features.definitions.resolution import ServiceMembers, resolve_service
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import (
@@ -23,6 +20,8 @@ from tondo.features.definitions.views import (
     FeatureView,
     RequestView,
     ViewRole,
+    joined_views,
+    kind_of,
 )
 from tondo.features.errors import BadInput, DefinitionError, NotFound
 from tondo.features.values.checks import check_type
@@ -69,7 +68,7 @@ class Library:
         for definition in definitions:
             self.add(*_dependencies(definition))
             self._check_view_name_clash(definition)
-            kind, name = type(definition), definition.name
+            kind, name = kind_of(definition), definition.name
             existing_definition = self._definitions.setdefault((kind, name), definition)
             if existing_definition is not definition and not _is_equivalent(
                 existing_definition, definition
@@ -80,7 +79,7 @@ class Library:
                 )
 
     def _check_view_name_clash(self, definition: Definition) -> None:
-        other_kind = {FeatureView: RequestView, RequestView: FeatureView}.get(type(definition))
+        other_kind = {FeatureView: RequestView, RequestView: FeatureView}.get(kind_of(definition))
         if other_kind is not None and (other_kind, definition.name) in self._definitions:
             raise DefinitionError(
                 f"{definition.name!r} is both a feature view and a request view",
@@ -145,7 +144,7 @@ class Library:
             (kind, name): definition
             for (kind, name), definition in self._definitions.items()
             if name not in views or kind not in (FeatureView, RequestView)
-        } | {(type(view), name): view for name, view in views.items()}
+        } | {(kind_of(view), name): view for name, view in views.items()}
         library.remember(*self._previous_views)
         return library
 
@@ -266,7 +265,7 @@ class Library:
 
 def _dependencies(definition: Definition) -> list[Definition]:
     if isinstance(definition, Source):
-        return [*definition.inputs.values(), *(join.view for join in definition.joined_views)]
+        return [*definition.inputs.values(), *(join.view for join in joined_views(definition))]
     if isinstance(definition, FeatureView):
         return [definition.entity, definition.source]
     if isinstance(definition, FeatureService):
@@ -326,3 +325,18 @@ def resolve(library: Library, refs: str | FeatureService) -> ServicePlan:
     """
     check_type("resolve()", "library", library, Library)
     return resolve_service(library, to_feature_service(library, refs))
+
+
+def to_feature_service(library: Library, refs: str | FeatureService) -> FeatureService:
+    """Converts a service name or refs such as ``view:feature,view:*`` to a FeatureService."""
+    if isinstance(refs, FeatureService):
+        return refs
+    parts = tuple(part.strip() for part in refs.split(","))
+    if any(":" in part for part in parts):
+        return FeatureService("refs", parts)
+    if len(parts) > 1:
+        raise BadInput(
+            f"{refs!r} has no feature references",
+            "Pass view:feature,view:* or a single service name.",
+        )
+    return library.service(parts[0])

@@ -5,15 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from graphlib import CycleError, TopologicalSorter
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from tondo.features.definitions.computed import Computed
+from tondo.features.definitions.fingerprint import Computed, strip_metadata
 from tondo.features.definitions.grid import Grid
 from tondo.features.definitions.horizon import FORECAST_TIME, Horizon
-from tondo.features.definitions.key_mappings import (
-    is_computed_column,
-)
+from tondo.features.definitions.key_mappings import is_computed_column
 from tondo.features.definitions.request_events import own_columns
+from tondo.features.definitions.serial import stored_as, to_data
 from tondo.features.definitions.views import FeatureView, RequestView
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
@@ -22,10 +21,8 @@ from tondo.features.language.expressions import Expr
 from tondo.features.values.dtypes import DType
 from tondo.features.values.frozen import ByValue, FrozenMap
 
-if TYPE_CHECKING:
-    pass
 
-
+@stored_as("output")
 @dataclass(frozen=True, slots=True, eq=False)
 class OutputFeature(ByValue):
     """An output column of a plan, named ``view__feature`` or ``role__feature``."""
@@ -42,6 +39,10 @@ class OutputFeature(ByValue):
         return f"{self.view}:{self.feature}"
 
 
+@stored_as(
+    "view_plan",
+    attributes={"role": "role", "view": "view", "keys": "key_columns", "features": "features"},
+)
 @dataclass(frozen=True, slots=True, eq=False)
 class ViewPlan(ByValue):
     """The execution plan for one feature view in a service.
@@ -129,6 +130,7 @@ class ViewPlan(ByValue):
         return tuple(dict.fromkeys((*columns, *self.view.source.deciding_columns(columns))))
 
 
+@stored_as("request_plan", "schema")
 @dataclass(frozen=True, slots=True, eq=False)
 class RequestPlan(ByValue):
     """The execution plan for a request view, with expressions in dependency order.
@@ -148,6 +150,7 @@ class RequestPlan(ByValue):
         return {name: self.schema[f"@{name}"] for name, _ in self.derived}
 
 
+@stored_as("computed_key", "schema")
 @dataclass(frozen=True, slots=True, eq=False)
 class ComputedKey(ByValue):
     """The expression for one of a role's key columns.
@@ -166,6 +169,14 @@ class ComputedKey(ByValue):
         return {name: dtype for name, dtype in self.schema.items() if not name.startswith("@")}
 
 
+@stored_as(
+    "plan",
+    "defaults",
+    "unread",
+    "unread_fields",
+    "unread_ids",
+    extension=("computed_keys", "keyed_plan"),
+)
 @dataclass(frozen=True, slots=True, eq=False)
 class ServicePlan(Computed):
     """The execution plan for a feature service, used for both serving and offline joins.
@@ -198,6 +209,13 @@ class ServicePlan(Computed):
     grid: Grid | None = None
     delay: int = 0
     horizon: Horizon | None = None
+
+    def hashed_data(self) -> Any:
+        """Omits the grid and the horizon, which choose the times but not the values at a time."""
+        data = strip_metadata(to_data(self))
+        for view_data, plan in zip(data["views"], self.views, strict=True):
+            view_data["view"] = plan.view.hashed_data()
+        return {name: each for name, each in data.items() if name not in ("grid", "horizon")}
 
     def keys_of(self, role: str) -> list[ComputedKey]:
         """Returns the parts of a role's key that are computed."""

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
+from tondo.features.definitions.view_parts import ViewParts
 from tondo.features.durations import duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
@@ -18,9 +18,6 @@ from tondo.features.language.previous import (
 from tondo.features.language.types import infer_dtype
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
-
-if TYPE_CHECKING:
-    from tondo.features.definitions.views import FeatureView
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +33,7 @@ class PreviousColumns:
     groupings: tuple[tuple[str, ...], ...]
 
     @classmethod
-    def from_view(cls, view: FeatureView) -> PreviousColumns:
+    def from_view(cls, view: ViewParts) -> PreviousColumns:
         """Collects the columns of all the view's ``previous()`` calls."""
         nodes = [*previous_nodes(*view.aggregations.values())]
         values = {view.source.event_time, *(n for node in nodes for n in node.args[0].names())}
@@ -48,14 +45,14 @@ class PreviousColumns:
         return tuple(dict.fromkeys((*self.values, *(n for by in self.groupings for n in by))))
 
 
-def hidden_types(view: FeatureView) -> dict[str, DType]:
+def hidden_types(view: ViewParts) -> dict[str, DType]:
     """Returns the types of the hidden columns that a view's aggregations can read."""
     columns, types = PreviousColumns.from_view(view), view.source.view_columns
     copies = {hidden_column(n, by): types[n] for by in columns.groupings for n in columns.values}
     return {WINS_TIE_COLUMN: "bool", **copies}
 
 
-def check_previous(view: FeatureView, aggregation: Aggregation) -> None:
+def check_previous(view: ViewParts, aggregation: Aggregation) -> None:
     """Raises DefinitionError if the view's source cannot support a ``previous()`` call."""
     source = view.source
     for node in previous_nodes(aggregation):
@@ -75,7 +72,7 @@ def check_previous(view: FeatureView, aggregation: Aggregation) -> None:
             _check_columns(node.args[0].names(), node_by(node), source.view_columns)
 
 
-def _check_retention(view: FeatureView, aggregation: Aggregation, within: int | None) -> None:
+def _check_retention(view: ViewParts, aggregation: Aggregation, within: int | None) -> None:
     keep, max_age = view.source.keep, aggregation.max_event_age(view.hop)
     if keep is None or max_age is None:
         return  # the view rejects keep= without a window
@@ -108,7 +105,7 @@ def _check_columns(values: tuple[str, ...], by: tuple[str, ...], types: dict[str
             )
 
 
-def chain_lifetime(view: FeatureView) -> int | None:
+def chain_lifetime(view: ViewParts) -> int | None:
     """Returns how long (µs) an event can matter to ``previous(by=)``, if not forever."""
     limits = [
         node_within(n) or 0 for n in previous_nodes(*view.aggregations.values()) if n.args[1:]

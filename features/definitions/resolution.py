@@ -5,16 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
-from tondo.features.definitions.fingerprint import matches_fingerprint
+from tondo.features.definitions.comparison import matches_fingerprint
 from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.definitions.key_fields import infer_key_fields
-from tondo.features.definitions.key_mappings import (
-    check_key_type,
-    computed_column,
-    key_expressions,
-)
+from tondo.features.definitions.key_mappings import check_key_type, computed_column, key_expressions
 from tondo.features.definitions.plan import (
     ComputedKey,
     OutputFeature,
@@ -46,30 +42,24 @@ from tondo.features.values.dtypes import DType
 from tondo.features.values.frozen import FrozenMap, structural_key
 from tondo.features.values.naming import did_you_mean, short_name
 
-if TYPE_CHECKING:
-    from tondo.features.definitions.library import Library
-
 ResolvedMember = ViewRole | RequestView
 Features = dict[str, dict[str, None]]
 """Maps each role to an ordered set of feature names."""
 
 
-def to_feature_service(library: Library, refs: str | FeatureService) -> FeatureService:
-    """Converts a service name or refs such as ``view:feature,view:*`` to a FeatureService."""
-    if isinstance(refs, FeatureService):
-        return refs
-    parts = tuple(part.strip() for part in refs.split(","))
-    if any(":" in part for part in parts):
-        return FeatureService("refs", parts)
-    if len(parts) > 1:
-        raise BadInput(
-            f"{refs!r} has no feature references",
-            "Pass view:feature,view:* or a single service name.",
-        )
-    return library.service(parts[0])
+class ViewLookup(Protocol):
+    """The part of ``Library`` that finds the views which references name. Raises NotFound."""
+
+    def any_view(self, name: str) -> FeatureView | RequestView:
+        """Returns the current version of a view."""
+        ...
+
+    def meaning(self, name: str, fingerprint: str) -> FeatureView | RequestView:
+        """Returns the version with this fingerprint."""
+        ...
 
 
-def resolve_service(library: Library, service: FeatureService) -> ServicePlan:
+def resolve_service(library: ViewLookup, service: FeatureService) -> ServicePlan:
     """Builds a service's plan. All of its sources must have a schema."""
     members = ServiceMembers(library, service)
     views = tuple(members.view_plans())
@@ -133,7 +123,7 @@ class ServiceMembers:
     raises BadInput, NotFound or DefinitionError.
     """
 
-    def __init__(self, library: Library, service: FeatureService) -> None:
+    def __init__(self, library: ViewLookup, service: FeatureService) -> None:
         self._library = library
         self._context = f"service {service.name!r}"
         self.by_role: dict[str, ResolvedMember] = {}

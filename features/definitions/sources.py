@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pyarrow as pa
 
 from tondo.features.definitions.creations import collect_creations, record_creation
-from tondo.features.definitions.derivations import RayData, Select, check_derived_source
 from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.external_tables import ExternalLocation, Query
 from tondo.features.definitions.facts import ARRIVAL_COLUMN, VALID_FROM_COLUMN
 from tondo.features.definitions.hints import SuggestsAttributes, reject_frame
+from tondo.features.definitions.serial import stored_as
 from tondo.features.durations import DAY, MINUTE, duration
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.expressions import Expr
@@ -36,9 +37,6 @@ from tondo.features.values.naming import (
 )
 from tondo.features.values.topic_urls import KAFKA_SCHEME, parse_topic_url
 
-if TYPE_CHECKING:
-    from tondo.features.definitions.views import FeatureView, ViewRole
-
 DEAD_LETTERS_SUFFIX = "_dead_letters"
 """The name suffix of the table that holds a source's rejected rows."""
 APPENDED_AT_COLUMN = "__appended_at"
@@ -52,6 +50,11 @@ _SYSTEM_COLUMNS = frozenset(
 _EVENT_ONLY_OPTIONS = ("stream", "event_id", "before_image", "lateness", "keep", "joins")
 
 
+@stored_as(
+    "entity",
+    attributes={name: name for name in ("name", "description", "owner", "tags")}
+    | {"key": "keys", "type": "types"},
+)
 @dataclass(frozen=True, slots=True, eq=False)
 class Entity(ByValue, SuggestsAttributes):
     """The object that features describe, such as a customer.
@@ -113,48 +116,64 @@ class Entity(ByValue, SuggestsAttributes):
             raise DefinitionError(f"{context} cannot have a list as its key", "Use a scalar type.")
 
 
+class Derivation(ByValue, ABC):
+    """Base class of ``Select`` and ``RayData``, which compute a source from other sources."""
+
+    __slots__ = ()
+    inputs: Sequence[Source] | Mapping[str, Source]
+    lookback: int | None
+    time_limit: int | None
+
+    @abstractmethod
+    def check_source(self, source: Source) -> None:
+        """Raises DefinitionError if the source's other options do not go with ``derived``."""
+
+
+class Joinable(ABC):
+    """Base class of ``FeatureView`` and ``ViewRole``, which a source can join."""
+
+    __slots__ = ()
+
+    @abstractmethod
+    def as_join(self) -> SourceJoin:
+        """Returns the role under which a source joins the view."""
+
+
+class SourceJoin(Joinable):
+    """What a source needs of a ``ViewRole`` that it joins."""
+
+    __slots__ = ()
+    role: str
+
+    @property
+    @abstractmethod
+    def key_columns(self) -> tuple[str, ...]:
+        """The joining source's column for each entity key."""
+
+    @property
+    @abstractmethod
+    def is_open(self) -> bool:
+        """Whether the view's source has no schema yet."""
+
+    @abstractmethod
+    def joined_types(self) -> dict[str, DType]:
+        """Returns the types of the joined columns, which are unknown while the view is open."""
+
+    @abstractmethod
+    def check_source(self, source: Source) -> None:
+        """Raises DefinitionError if the source's options do not allow this join."""
+
+    @abstractmethod
+    def check_schema(self, source: Source) -> None:
+        """Raises DefinitionError if the source lacks a key column of the right type."""
+
+
+@stored_as("source", "schema", "units", "read_as", extension=("derived", "derived_source"))
 @dataclass(frozen=True, slots=True, eq=False)
 class Source(ByValue, SuggestsAttributes):
     """A source of events: a table and, optionally, a stream of the same rows.
 
-    Args:
-        name: The source's name.
-        table: The lake table. With ``at``, it is set to the external table's address or, if there
-            is also a stream, holds the streamed events and defaults to ``lake.<name>``.
-        event_time: The event timestamp column. Without it, the rows are facts: rows of
-            the first load are valid for all time, and later rows from their arrival. All rows of
-            an external table are valid for all time.
-        stream: A stream name, or an external topic such as ``"kafka://broker:9092/orders"``,
-            which is then stored in ``topic``.
-        available_at: The column with each event's arrival timestamp. Defaults to the event
-            time or, with a stream, to an added column with the log's append time.
-        schema: Column types by name. Defaults to the table's schema.
-        sequence: A column that breaks ties between events with equal timestamps.
-        event_id: The column or columns that identify an event. Duplicates count once.
-        lateness: An event is late if ``available_at - event_time`` exceeds this duration (µs).
-            For a topic, the time at which the brokers had the message replaces ``available_at``.
-        before_image: A bool column that is true for a row that retracts an earlier row, that is,
-            the old row of an update or delete.
-        keep: How long the lake retains rows after their event time (µs). None means forever.
-        times: The time zone of naive timestamps, such as ``"Europe/Berlin"``.
-        dates: Whether a date such as 01/02/2025 is day-first or month-first.
-        decimal: The decimal separator.
-        encoding: The encoding of text files.
-        at: An external table to read in place, such as ``Delta("s3://bucket/trips")``.
-        expect: Data quality rules: an ``Expect``, or its conditions by name.
-        joins: Views of other entities. Each row gets their features as of the time it became
-            known, in columns such as ``prices__price`` that views can aggregate. The ``joined``
-            attribute holds their types.
-        sheet: The sheet to read from workbooks.
-        units: The unit symbol next to each column's numbers, such as ``{"amount": "$"}``.
-        read_as: Strings to replace, by column, such as ``{"city": {"PARIS": "Paris", "?": None}}``.
-        optional: Columns that a file may omit.
-        duplicates_within: A row is a duplicate only if a copy with its ``event_id`` became
-            available at most this long (µs) before it. None means at any earlier time.
-        derived: A ``Select`` or ``RayData`` that computes the rows from other sources.
-        boundary: With ``at`` and ``stream``, how to find the event time up to which the table is
-            complete. Either the period that its job writes (µs, a day by default), of which the
-            newest is left to the stream, or a column in which the job states that time.
+    ``tondo.features.Source`` extends it, and documents the fields.
     """
 
     name: str
@@ -180,13 +199,13 @@ class Source(ByValue, SuggestsAttributes):
     at: ExternalLocation | None = None
     topic: str | None = None
     expect: Expect | Mapping[str, Expr] | None = None
-    joins: Sequence[FeatureView | ViewRole] | None = None
+    joins: Sequence[Joinable] | None = None
     sheet: str | None = None
     units: Mapping[str, str] | None = None
     read_as: Mapping[str, Mapping[str, str | None]] | None = None
     optional: Sequence[str] | None = None
     duplicates_within: int | None = None
-    derived: Select | RayData | None = None
+    derived: Derivation | None = None
     boundary: int | str | None = None
     joined: Mapping[str, DType] = field(init=False, compare=False, default=FrozenMap())
 
@@ -231,36 +250,10 @@ class Source(ByValue, SuggestsAttributes):
         self._set_format()
         self._set_expect()
         self._set_joins()
-        if self.derived is not None:
-            check_derived_source(self)
+        self._check_derived()
         if self.schema is not None:
             self._set_schema(self.schema)
         record_creation(self)
-
-    @classmethod
-    def from_frame(
-        cls, name: str, frame: Any, *, event_time: str | None = "", **options: Any
-    ) -> Source:
-        """Defines a source with a frame's columns. Load the rows with ``store.ingest``.
-
-        Args:
-            name: The source's name. Its table defaults to ``lake.<name>``.
-            frame: A pandas or Polars frame, an Arrow table, or other rows or files to ingest.
-            event_time: The event timestamp column, or None if the rows are facts. It is required
-                if any column looks like a time.
-            **options: Other arguments of ``Source``. ``schema`` overrides the types of the columns
-                that it lists. Times without a zone are read as UTC, unless ``times`` is set.
-        """
-        from tondo.features.frames.schema import with_frame_schema
-
-        reject_frame("Source.from_frame", "name", name)
-        overrides = options.pop("schema", None)
-        check_type(f"source {name!r}", "schema", overrides, Mapping | None)
-        if options.get("at") is None:
-            options.setdefault("table", f"lake.{name}")
-        with collect_creations(None):
-            source = cls(name, event_time="" if event_time is None else event_time, **options)
-        return with_frame_schema(source, frame, overrides or {}, may_be_facts=event_time is None)
 
     def _set_format(self) -> None:
         context = f"source {self.name!r}"
@@ -393,23 +386,37 @@ class Source(ByValue, SuggestsAttributes):
         if not self.joins:
             set_fields(self, joins=None)
             return
-        from tondo.features.definitions.joined import joined_types, validate_joins
-
-        joins = validate_joins(self.name, self.joins, self.keep)
-        if self.before_image is not None:
-            raise DefinitionError(
-                f"source {self.name!r} cannot combine joins= and before_image=: a retraction would "
-                "be joined with newer feature values than the row it retracts",
-                "Remove joins= or before_image=.",
-            )
-        for join in joins if self.stream is not None else ():
-            if join.view.source.is_hybrid:
+        context = f"source {self.name!r}"
+        check_type(context, "joins", self.joins, Sequence)
+        for each in self.joins:
+            if not isinstance(each, Joinable):
                 raise DefinitionError(
-                    f"streaming source {self.name!r} cannot join view {join.view.name!r}, whose "
-                    "source has both at= and stream=",
-                    "Join a view of a source that has only one of them.",
+                    f"{context}: joins= must contain feature views, got {type(each).__name__}",
+                    "Use feature views, such as joins=[prices].",
                 )
-        set_fields(self, joins=joins, joined=FrozenMap(joined_types(joins)))
+        joins = tuple(each.as_join() for each in self.joins)
+        names = [join.role for join in joins]
+        for name in names:
+            if names.count(name) > 1:
+                raise DefinitionError(
+                    f"{context}: joins= lists view {name!r} twice",
+                    f"Rename one of them with {name}.as_('…').",
+                )
+        types: dict[str, DType] = {}
+        for join in joins:
+            join.check_source(self)
+            types |= join.joined_types()
+        set_fields(self, joins=joins, joined=FrozenMap(types))
+
+    def _check_derived(self) -> None:
+        if isinstance(self.derived, Derivation):
+            self.derived.check_source(self)
+        elif self.derived is not None:
+            raise DefinitionError(
+                f"source {self.name!r}: derived={self.derived!r} has invalid type "
+                f"{type(self.derived).__name__}",
+                "Use a Select or RayData.",
+            )
 
     def _configure_fact_source(self) -> None:
         for name in _EVENT_ONLY_OPTIONS:
@@ -497,10 +504,14 @@ class Source(ByValue, SuggestsAttributes):
                     " identify events",
                     "Use an int or str column.",
                 )
-        if self.joins:
-            from tondo.features.definitions.joined import check_join_keys
-
-            check_join_keys(self, columns)
+        for join in self._joins:
+            join.check_schema(self)
+        for name in self.joined:
+            if name in columns:
+                raise DefinitionError(
+                    f"{context}: {name!r} is both a column and a joined feature",
+                    "Rename the joined view with as_().",
+                )
 
     def unexpected(self, columns: Mapping[str, pa.Array]) -> dict[int, str]:
         """Checks rows against ``expect`` and returns violation messages keyed by row index."""
@@ -626,12 +637,11 @@ class Source(ByValue, SuggestsAttributes):
     @property
     def is_open(self) -> bool:
         """Whether this source or any joined source has no schema yet."""
-        return self.schema is None or any(join.view.source.is_open for join in self.joined_views)
+        return self.schema is None or any(join.is_open for join in self._joins)
 
     @property
-    def joined_views(self) -> tuple[ViewRole, ...]:
-        """The views that are joined to the source's rows."""
-        return tuple(self.joins or ())  # type: ignore[arg-type]  # all are roles by now
+    def _joins(self) -> list[SourceJoin]:
+        return [each.as_join() for each in self.joins or ()]
 
     @property
     def inputs(self) -> Mapping[str, Source]:
@@ -641,7 +651,7 @@ class Source(ByValue, SuggestsAttributes):
     def join_keys(self, columns: Collection[str]) -> list[str]:
         """Returns the key columns needed to look up the joined features in ``columns``."""
         roles = {name.partition("__")[0] for name in columns if "__" in name}
-        return [key for join in self.joined_views if join.role in roles for key in join.key_columns]
+        return [key for join in self._joins if join.role in roles for key in join.key_columns]
 
     @property
     def view_columns(self) -> dict[str, DType]:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.user_code.specs import FunctionSpec
 
 

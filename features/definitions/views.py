@@ -5,16 +5,17 @@ Definitions compute nothing when created. Invalid arguments raise DefinitionErro
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import KW_ONLY, dataclass, field
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass, field, replace
 from itertools import chain
-from typing import Any
+from typing import Any, get_args
 
-from tondo.features.definitions.computed import Computed
 from tondo.features.definitions.creations import record_creation
 from tondo.features.definitions.facts import check_fact_view
+from tondo.features.definitions.fingerprint import Computed, source_options, strip_metadata
 from tondo.features.definitions.hints import SuggestsAttributes, reject_frame
 from tondo.features.definitions.horizon import FORECAST_TIME
+from tondo.features.definitions.join_checks import check_join, check_join_keys, joined_column
 from tondo.features.definitions.key_mappings import (
     KeyMapping,
     check_key_type,
@@ -26,7 +27,8 @@ from tondo.features.definitions.key_mappings import (
 )
 from tondo.features.definitions.previous_columns import PreviousColumns, check_previous
 from tondo.features.definitions.request_events import check_request_event
-from tondo.features.definitions.sources import Entity, Source
+from tondo.features.definitions.serial import stored_as, to_data
+from tondo.features.definitions.sources import Entity, Joinable, Source, SourceJoin
 from tondo.features.definitions.window_checks import check_window
 from tondo.features.durations import as_duration, duration, to_plain_number
 from tondo.features.errors import DefinitionError
@@ -49,6 +51,7 @@ from tondo.features.language.derivation import (
     evaluation_order,
     feature_references,
     infer_derived_types,
+    with_dependencies,
 )
 from tondo.features.language.expressions import Expr, reject_incomplete_when, to_expr, walk
 from tondo.features.language.previous import reject_previous, uses_previous, without_previous
@@ -64,27 +67,23 @@ from tondo.features.values.checks import (
 )
 from tondo.features.values.dtypes import DType, dtype_of
 from tondo.features.values.frozen import ByValue, FrozenMap
-from tondo.features.values.naming import did_you_mean, validate_column_name, validate_name
+from tondo.features.values.naming import (
+    did_you_mean,
+    short_name,
+    validate_column_name,
+    validate_name,
+)
 from tondo.features.values.windows import default_hop
 
 Feature = Aggregation | Expr
 
 
+@stored_as("view", "features", "key", extension=("key", "keyed_view"))
 @dataclass(frozen=True, slots=True, eq=False)
-class FeatureView(Computed, SuggestsAttributes):
+class FeatureView(Computed, Joinable, SuggestsAttributes):
     """A group of features for one entity, computed from one source.
 
-    Args:
-        name: The view's name, as used in ``view:feature`` references.
-        entity: The entity that the features describe.
-        source: The source of the events.
-        features: Aggregations and derived expressions by name, such as
-            ``{"spend_7d": sum(col("amount")).over(days(7))}``.
-        ttl: The maximum age of features that have no window, as a duration.
-        hop: A duration that overrides the default hop of all windows. It must not exceed the
-            shortest window's default hop.
-        key: The column or expression that gives an event's entity key, such as
-            ``{"band": col("age").bins([30, 60])}``. The default is the column of the same name.
+    ``tondo.features.FeatureView`` extends it, and documents the fields.
     """
 
     name: str
@@ -300,30 +299,60 @@ class FeatureView(Computed, SuggestsAttributes):
         """
         return ViewRole(self, role, key)
 
-    def test(
-        self, rows: Any, at: Any, key: Any = None, request: Any = None, *, times: str | None = None
-    ) -> dict[str, Any]:
-        """Computes the features from in-memory rows, using the same code as batch joins.
+    def as_join(self) -> ViewRole:
+        """Returns the role under which a source joins the view."""
+        return ViewRole(self, short_name(self.name))
 
-        It issues the warnings that a plan would show.
+    def hashed_data(self) -> Any:
+        """Omits the source columns that the view does not read, so that adding one is no change."""
+        return _with_sorted_features(self) | {"source": hashed_source(self)}
 
-        Args:
-            rows: Source rows: a pandas or Polars frame, an Arrow table, or a list of dicts.
-            at: The query time: a datetime with a time zone, or µs since 1970.
-            key: The entity key: a value, a tuple or a dict. Optional if all rows have the same key.
-            request: The request's fields, for features with ``including_request()``.
-            times: The time zone of naive times and dates. Defaults to the source's ``times``.
-        """
-        from tondo.features.batch.view_test import test_view
 
-        return test_view(self, rows, at, key, request, times)
+def with_features(view: FeatureView, features: Collection[str]) -> FeatureView:
+    """Returns a copy of the view with only these features and their dependencies."""
+    expressions = {name: each for name, each in view.features.items() if isinstance(each, Expr)}
+    required_features = with_dependencies(features, expressions, view.evaluation_order())
+    users = [n for n, each in view.features.items() if uses_previous(*aggregations_in(each))]
+    if any(name in required_features for name in users):  # together, their columns break ties
+        order = view.evaluation_order()
+        required_features = with_dependencies([*features, *users], expressions, order)
+    return replace(
+        view, features={n: f for n, f in view.features.items() if n in required_features}
+    )
+
+
+def joined_views(source: Source) -> tuple[ViewRole, ...]:
+    """Returns the views that are joined to a source's rows."""
+    return tuple(source.joins or ())  # type: ignore[arg-type]  # all are roles by now
+
+
+def hashed_source(view: FeatureView) -> Any:
+    """Returns the options, columns and joins of a view's source that determine its values."""
+    source, used_columns = view.source, set(view.columns_read())
+    data = source_options(source)
+    data.pop("joins", None)
+    if source.schema is not None:
+        data["schema"] = sorted(
+            [n, dtype] for n, dtype in source.schema.items() if n in used_columns
+        )
+    for join in joined_views(source):
+        features = [n for n in join.view.features if joined_column(join.role, n) in used_columns]
+        if features:
+            view_data = with_features(join.view, features).hashed_data()
+            data.setdefault("joins", []).append([join.role, list(join.key_columns), view_data])
+    return data
+
+
+def _with_sorted_features(view: FeatureView | RequestView) -> Any:
+    features = ([name, strip_metadata(to_data(f))] for name, f in view.features.items())
+    return strip_metadata(to_data(view)) | {"features": sorted(features)}
 
 
 def source_units(source: Source) -> Units:
     """Creates a unit converter for a source's columns, including joined features."""
     joined_quantities = {
-        f"{join.role}__{name}": quantity
-        for join in source.joined_views
+        joined_column(join.role, name): quantity
+        for join in joined_views(source)
         for name, quantity in feature_quantities(join.view).items()
     }
     return Units(source.view_columns, measured=joined_quantities)
@@ -359,8 +388,9 @@ def _validate_features(view: str, features: Any) -> FrozenMap[Feature]:
     return FrozenMap({n: to_expr(f) if isinstance(f, Expr) else f for n, f in features.items()})
 
 
+@stored_as("role", "key")
 @dataclass(frozen=True, slots=True, eq=False)
-class ViewRole(ByValue, SuggestsAttributes):
+class ViewRole(ByValue, SourceJoin, SuggestsAttributes):
     """An alias of a feature view, created by ``FeatureView.as_``.
 
     ``key`` maps entity keys to request or spine columns, or to expressions.
@@ -384,15 +414,35 @@ class ViewRole(ByValue, SuggestsAttributes):
         """The features that the key is computed from, as ``view:feature``."""
         return tuple(chain(*map(feature_references, key_expressions(self.key).values())))
 
+    @property
+    def is_open(self) -> bool:
+        """Whether the view's source has no schema yet."""
+        return self.view.source.is_open
 
+    def as_join(self) -> ViewRole:
+        """Returns the role itself."""
+        return self
+
+    def joined_types(self) -> dict[str, DType]:
+        """Returns the types of the joined columns, which are unknown while the view is open."""
+        dtypes = {} if self.is_open else self.view.dtypes()
+        return {joined_column(self.role, name): dtype for name, dtype in dtypes.items()}
+
+    def check_source(self, source: Source) -> None:
+        """Raises DefinitionError if the source's options do not allow this join."""
+        check_join(source, self.view, self.role, self.key)
+
+    def check_schema(self, source: Source) -> None:
+        """Raises DefinitionError if the source lacks a key column of the right type."""
+        check_join_keys(source, self.view, self.key_columns)
+
+
+@stored_as("request_view", "request", "features")
 @dataclass(frozen=True, slots=True, eq=False)
 class RequestView(Computed, SuggestsAttributes):
     """On-demand features computed from request fields, the query time and other features.
 
-    Args:
-        name: The view's name, as used in ``view:feature`` references.
-        request: Request field types by name, such as ``{"amount": float}``.
-        features: Expressions by name, such as ``{"ratio": col("amount") / ref("orders:mean")}``.
+    ``tondo.features.RequestView`` extends it, and documents the fields.
     """
 
     name: str
@@ -449,23 +499,15 @@ class RequestView(Computed, SuggestsAttributes):
         """Returns the view's feature names in dependency order."""
         return evaluation_order(self.name, self.features, ())
 
-    def test(self, row: Mapping[str, Any], at: Any) -> dict[str, Any]:
-        """Computes one request's features, using the same code as serving.
-
-        A value in the ``error`` state is returned as null.
-
-        Args:
-            row: The request fields, plus other views' features keyed by ``view:feature``.
-            at: The query time: a datetime with a time zone, or µs since 1970.
-        """
-        from tondo.features.batch.view_test import test_request
-
-        return test_request(self, row, at)
+    def hashed_data(self) -> Any:
+        """Ignores the order of the features."""
+        return _with_sorted_features(self)
 
 
 ServiceMember = FeatureView | ViewRole | RequestView | str
 
 
+@stored_as("service", "defaults")
 @dataclass(frozen=True, slots=True, eq=False)
 class FeatureService(ByValue, SuggestsAttributes):
     """The features that an application reads together, with defaults for missing values.
@@ -538,3 +580,9 @@ def _validate_default(context: str, ref: str, value: Any) -> Any:
 
 
 Definition = Entity | Source | FeatureView | RequestView | FeatureService
+
+
+def kind_of(definition: Definition) -> type:
+    """Returns the member of ``Definition`` that a definition is an instance of."""
+    kinds: tuple[type, ...] = get_args(Definition)
+    return next(kind for kind in kinds if isinstance(definition, kind))

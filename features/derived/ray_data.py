@@ -11,8 +11,9 @@ from typing import Any, cast
 
 import pyarrow as pa
 
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.derivations import RayData
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.child import Child
 from tondo.features.derived.columns import ResultColumn

@@ -14,7 +14,7 @@ from tondo.features.definitions.derivations import map_inputs, with_columns
 from tondo.features.definitions.fingerprint import derivation_digest
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
-from tondo.features.definitions.views import FeatureView
+from tondo.features.definitions.views import FeatureView, joined_views
 from tondo.features.lineage.columns import columns_read
 from tondo.features.offline.lake import MARK_PREFIX, Lake, source_table_spec
 from tondo.features.offline.tables.derived_state import DERIVED_KEY, read_state
@@ -34,8 +34,8 @@ def in_side_table(source: Source) -> Source:
 def locate_source(lake: Lake, source: Source, columns: Collection[str]) -> Source:
     """Returns the source with the table that has these columns as it defines them, if any has."""
     if source.joins:
-        views = locate_views(lake, [join.view for join in source.joined_views])
-        joins = zip(source.joined_views, views, strict=True)
+        views = locate_views(lake, [join.view for join in joined_views(source)])
+        joins = zip(joined_views(source), views, strict=True)
         source = replace(source, joins=[replace(join, view=view) for join, view in joins])
     if source.derived is None:
         return source

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from tondo.features.definitions.serial import from_data
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.sources import Source
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import declared_table

@@ -7,10 +7,11 @@ import os
 import re
 from collections.abc import Collection, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any, TypeVar
 
 import pyarrow as pa
 
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.frames.frame import Frame, has_unnamed_time_index, read_frame
 from tondo.features.reading.casts import arrow_type_kind, cast_column
@@ -28,9 +29,7 @@ from tondo.features.system.boundary import boundary
 from tondo.features.values.dtypes import DType, dtype_of
 from tondo.features.values.naming import did_you_mean
 
-if TYPE_CHECKING:
-    from tondo.features.definitions.sources import Source
-
+_Source = TypeVar("_Source", bound=Source)
 _TABLE = "the table"
 _TIME_NAME_PATTERN = re.compile(
     r"(?:^|[\W_]|(?=[A-Z][a-z]))(?i:timestamp|datetime|date|time|epoch|ts|dt|at)$"
@@ -43,8 +42,8 @@ _log = logging.getLogger("tondo")
 
 @boundary
 def with_frame_schema(
-    source: Source, rows: Any, overrides: Mapping[str, Any], *, may_be_facts: bool
-) -> Source:
+    source: _Source, rows: Any, overrides: Mapping[str, Any], *, may_be_facts: bool
+) -> _Source:
     """Returns the source with a schema and a time zone with which it can ingest ``rows``.
 
     ``overrides`` are the types of some columns. Unless ``may_be_facts``, raises DefinitionError if

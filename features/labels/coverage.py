@@ -14,6 +14,7 @@ from tondo.features.batch.timeline import Timeline
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.periods import Period
 from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import joined_views
 from tondo.features.durations import DAY
 from tondo.features.labels.plan import label_plan
 from tondo.features.language.composition import aggregations_in
@@ -75,7 +76,7 @@ def with_lake_schema(label: Label, lake: Lake) -> Label:
 def _with_schema(source: Source, lake: Lake) -> Source:
     joins = [
         replace(join, view=replace(join.view, source=_with_schema(join.view.source, lake)))
-        for join in source.joined_views
+        for join in joined_views(source)
     ]
     if source.at is None:
         LakeEvents(lake, source.table).latest()  # explains a missing table

@@ -13,18 +13,11 @@ import pyarrow.compute as pc
 
 from tondo.features.batch.join import spine_column
 from tondo.features.batch.queries import Mask
-from tondo.features.definitions.labels import Label
+from tondo.features.definitions.labels import Label, max_wait
 from tondo.features.errors import BadInput
 from tondo.features.labels.coverage import Coverage, measure_coverage, with_lake_schema
 from tondo.features.labels.mistakes import constant_warnings, label_warnings
-from tondo.features.labels.plan import (
-    WINDOW_END,
-    Outcome,
-    WindowValues,
-    checks_ties,
-    label_plan,
-    max_wait,
-)
+from tondo.features.labels.plan import WINDOW_END, Outcome, WindowValues, checks_ties, label_plan
 from tondo.features.labels.report import LabelReport
 from tondo.features.labels.windows import RowWindows
 from tondo.features.language.expressions import to_expr

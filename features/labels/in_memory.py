@@ -9,7 +9,7 @@ import pyarrow as pa
 
 from tondo.features.batch.join import join_in_memory, spine_column
 from tondo.features.batch.view_test import read_test_inputs
-from tondo.features.definitions.labels import Label
+from tondo.features.definitions.labels import Label, label_source, windowed_aggregations
 from tondo.features.definitions.sources import Entity
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput
@@ -18,15 +18,7 @@ from tondo.features.frames.frame import read_frame, read_row
 from tondo.features.labels.coverage import Coverage
 from tondo.features.labels.engine import outcome_column_types
 from tondo.features.labels.mistakes import label_warnings
-from tondo.features.labels.plan import (
-    WINDOW_END,
-    Outcome,
-    WindowValues,
-    checks_ties,
-    label_plan,
-    label_source,
-    windowed_aggregations,
-)
+from tondo.features.labels.plan import WINDOW_END, Outcome, WindowValues, checks_ties, label_plan
 from tondo.features.labels.report import LabelReport
 from tondo.features.labels.windows import RowWindows
 from tondo.features.reading.type_inference import to_logical_type

@@ -6,12 +6,12 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
-from tondo.features.definitions.fingerprint import fingerprint_data, fingerprint_of, semantic_data
-from tondo.features.definitions.joined import with_features
+from tondo.features.definitions.comparison import semantic_data
+from tondo.features.definitions.fingerprint import fingerprint_data, fingerprint_of
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan, select_outputs
 from tondo.features.definitions.resolution import ServiceMembers
-from tondo.features.definitions.views import FeatureView, ViewRole
+from tondo.features.definitions.views import FeatureView, ViewRole, with_features
 from tondo.features.lineage.columns import signature
 from tondo.features.values.frozen import FrozenMap
 

@@ -21,9 +21,10 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.features.batch.bad_values import BadValueCounts
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.joined import sources_by_table
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
+from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.definitions.subject import Subject
 from tondo.features.errors import Conflict, DamagedData, NotFound
 from tondo.features.language.zones import TZDATA_VERSION, uses_zones

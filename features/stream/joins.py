@@ -22,7 +22,8 @@ from tondo.features.algebra.finishing import ValueAndState
 from tondo.features.algebra.layouts import layout_of
 from tondo.features.algebra.state import NEVER
 from tondo.features.algebra.view import EventRow, ViewAlgebra, to_micros_array
-from tondo.features.definitions.joined import join_plan, joined_column
+from tondo.features.definitions.join_checks import joined_column
+from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView

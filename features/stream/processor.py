@@ -21,7 +21,7 @@ import pyarrow as pa
 from tondo.features.algebra.layouts import algebra_for_layout, layout_of
 from tondo.features.algebra.view import ViewAlgebra, event_ids
 from tondo.features.definitions.sources import Source
-from tondo.features.definitions.views import FeatureView
+from tondo.features.definitions.views import FeatureView, joined_views
 from tondo.features.durations import DAY, FOREVER
 from tondo.features.errors import NotFound, TondoError, Unavailable
 from tondo.features.offline.lake import Lake, add_lateness_columns
@@ -170,7 +170,7 @@ class StreamProcessor:
         the last append, and ``previous()`` orders them together with that append's events.
         """
         uses_previous = any(algebra.uses_previous for algebra in self._algebras.values())
-        return uses_previous or any(join.view.source.stream for join in self._source.joined_views)
+        return uses_previous or any(join.view.source.stream for join in joined_views(self._source))
 
     @property
     def offset(self) -> int:

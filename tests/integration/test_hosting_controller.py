@@ -15,7 +15,7 @@ from tondo.app.llm.service.hosting import gateway_facts
 from tondo.app.llm.service.hosting.controller import HostingController
 from tondo.app.llm.service.hosting.port import ServerObservation
 from tondo.app.llm.service.prompt_features import AdapterServices
-from tondo.features.definitions.serial import from_data
+from tondo.features.definitions.decoding import from_data
 from tondo.features.durations import MINUTE
 from tondo.genai_gateway.hosting.spec import HostingError
 

@@ -16,8 +16,9 @@ from hypothesis import strategies as st
 import tondo.features as f
 from tests.support.features.memory_log import MemoryLog
 from tondo.features.algebra.layouts import algebra_for_layout, layout_of
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.library import Library, resolve
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.durations import DAY, MINUTE
 from tondo.features.errors import DamagedData
 from tondo.features.offline.memory import MemoryLake

@@ -16,7 +16,8 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from tests.support.features.functions import ERROR, evaluate, parse_example, run_example
-from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.language.attributes import method_names
 from tondo.features.language.expressions import Call, Col, Expr, Lit, Operand, walk
 from tondo.features.language.functions.registry import FUNCTIONS, SCALARS, Overload

@@ -31,6 +31,7 @@ from tondo.features import sum as total
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.views import joined_views
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.join import join_table, run_join
 from tondo.features.offline.joining import engine, joined_events
@@ -86,7 +87,7 @@ def service(event_id: str | None, lateness: int | None, at: Parquet | None = Non
 def filled(lake: Lake, plan: ServicePlan, events: dict[str, list[Event]]) -> Lake:
     """The lake with the events of every source."""
     (bought,) = {view.view.source for view in plan.views}
-    (changes,) = {one.view.source for one in bought.joined_views}
+    (changes,) = {one.view.source for one in joined_views(bought)}
     for source in (bought, changes):
         lake.create(source_table_spec(source))
         lake.append(source.table, events_table(source, events[source.name]))

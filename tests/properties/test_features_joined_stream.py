@@ -21,6 +21,7 @@ from tondo.features import sum as total
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.views import joined_views
 from tondo.features.durations import Duration
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_table_spec
@@ -79,7 +80,7 @@ class World:
     def __init__(self, folder: Path, plan: ServicePlan, fuse: Fuse) -> None:
         self.plan, self.view, self._folder, self._fuse = plan, plan.views[0].view, folder, fuse
         self.bought = self.view.source
-        self.changes = self.bought.joined_views[0].view.source
+        self.changes = joined_views(self.bought)[0].view.source
         self.clock, self.lake, self.store = ManualClock(START), MemoryLake(), MemoryStore()
         self.logs = {
             source.name: SlowLog(source.partitions, self.clock)

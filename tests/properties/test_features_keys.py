@@ -24,9 +24,10 @@ from tests.support.features.stream_scripts import START, source, world
 from tondo.features.batch.bad_values import BadValueCounts
 from tondo.features.batch.join import join_in_memory
 from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import select_outputs
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.offline.joining import spine as spine_module
 from tondo.features.offline.joining import staged_join
 from tondo.features.offline.joining.join_work import JoinJob

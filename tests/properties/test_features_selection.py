@@ -19,8 +19,9 @@ from tests.support.features.history import (
     spine_of,
     stream_source,
 )
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.plan import ServicePlan, select_outputs
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.offline.join import join_table
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.features.online.reader import FeatureReader

@@ -19,7 +19,8 @@ from tests.conftest import Tondo
 from tondo.app.data.service.load_lock import table_ingest_lock
 from tondo.app.installation.compose import open_platform
 from tondo.features import DefinitionError, Expect, Source, col
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest, replace_range
 

@@ -10,6 +10,7 @@ import pyarrow as pa
 
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import joined_views
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, Duration, duration
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
@@ -124,4 +125,4 @@ def hindsight_warnings(
 def _with_inputs(sources: Iterable[Source]) -> Iterator[Source]:
     for source in sources:
         yield source
-        yield from _with_inputs(role.view.source for role in source.joined_views)
+        yield from _with_inputs(role.view.source for role in joined_views(source))

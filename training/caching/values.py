@@ -18,7 +18,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.feather as feather
 
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.errors import BadInput, DamagedData
 from tondo.features.findings import Finding
 from tondo.features.values.timestamps import to_epoch_micros

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from tondo.features.definitions.fingerprint import plan_covers
+from tondo.features.definitions.comparison import plan_covers
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.resolution import convert_output_units
 from tondo.features.errors import DefinitionError

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from tondo.features.definitions.joined import joined_column, with_features
+from tondo.features.definitions.join_checks import joined_column
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.request_events import own_columns
 from tondo.features.definitions.sources import Source
-from tondo.features.definitions.views import FeatureView
+from tondo.features.definitions.views import FeatureView, joined_views, with_features
 from tondo.features.findings import Finding
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.lineage.columns import TableColumn, dependencies, sole_origins, time_origins
@@ -87,7 +87,7 @@ def _earliest_ages(
     """
     source, columns = view.source, {*aggregation.columns(), *view.key_inputs}
     ending = int(aggregation.ending or 0)
-    for join in source.joined_views:
+    for join in joined_views(source):
         names = [n for n in join.view.features if joined_column(join.role, n) in columns]
         for each in with_features(join.view, names).aggregations.values() if names else ():
             yield from (

@@ -9,7 +9,7 @@ from functools import partial
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.definitions.fingerprint import plan_covers
+from tondo.features.definitions.comparison import plan_covers
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput, TondoError, Unavailable
 from tondo.features.findings import Finding

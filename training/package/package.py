@@ -11,7 +11,7 @@ from typing import Any
 import orjson
 import pyarrow as pa
 
-from tondo.features.definitions.fingerprint import plan_covers
+from tondo.features.definitions.comparison import plan_covers
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import DamagedData, NotFound
 from tondo.training.package.arrays import Matrix

@@ -11,7 +11,7 @@ from tondo.features.definitions.derivations import RayData, Select
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Entity, Source
-from tondo.features.definitions.views import FeatureView, RequestView
+from tondo.features.definitions.views import FeatureView, RequestView, joined_views
 from tondo.features.durations import SECOND, Duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
@@ -67,7 +67,7 @@ def _before_validation(value: Any, changes: Mapping[str, Any]) -> dict[str, Any]
                 "schema": value.schema and _python_types(value.given_columns),
                 "joins": [
                     each if each.key or each.role != each.view.name else each.view
-                    for each in value.joined_views
+                    for each in joined_views(value)
                 ]
                 or None,
                 **({"stream": value.topic, "topic": None} if is_topic else {}),

@@ -18,9 +18,8 @@ from tondo.app.operations.data_access import DataAccess
 from tondo.app.operations.permissions import mask_not_found, scope_to_caller
 from tondo.app.projects.service.permissions import resolve_resources
 from tondo.app.user_code.service.access import prepare_unapplied_code
-from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.library import Library, resolve, to_feature_service
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.resolution import to_feature_service
 
 
 def build_caller_library(platform: Platform, identity: Identity, definitions: list[Any]) -> Library:

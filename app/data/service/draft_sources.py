@@ -24,7 +24,7 @@ from tondo.features.definitions.fingerprint import input_options
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
-from tondo.features.definitions.views import FeatureView, ViewRole
+from tondo.features.definitions.views import FeatureView, ViewRole, joined_views
 from tondo.features.findings import Finding
 from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.tables.derived_state import require_derived
@@ -103,7 +103,7 @@ class DraftSources:
     def _bind_source(self, source: Source) -> Source:
         source = map_inputs(source, self._with_stored_tables)
         table = self._stored_table(source.table) if source.has_lake_table else source.table
-        source = replace(source, table=table, joins=[*map(self.bind, source.joined_views)] or None)
+        source = replace(source, table=table, joins=[*map(self.bind, joined_views(source))] or None)
         for each in (source, *upstream_sources(source)):
             check_source_readable(self._platform, self._caller, each)
         self.remarks += self._difference_remarks(source)

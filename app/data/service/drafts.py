@@ -19,10 +19,11 @@ from tondo.app.errors import BadInput, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.permissions import mask_not_found, scope_to_caller
 from tondo.app.user_code.service.access import check_draft_code, prepare_unapplied_code
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.mistakes.drafts import draft_warnings
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.user_code import functions_in
 from tondo.features.definitions.views import (

@@ -20,10 +20,11 @@ from tondo.app.installation.compose import Platform
 from tondo.app.operations.permissions import scope_to_caller
 from tondo.app.user_code.service.access import check_draft_code, prepare_unapplied_code
 from tondo.features.batch.queries import to_int64_array
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.findings import Finding
 from tondo.features.labels.coverage import measure_coverage
 from tondo.features.labels.engine import label_batches

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import joined_views
 from tondo.features.derived.side_tables import empty_derived_table, in_side_table
 from tondo.features.lineage.columns import columns_read, provides
 from tondo.features.offline.tables.derived_state import read_state
@@ -17,7 +18,7 @@ def kept_tables(definitions: ActiveDefinitions) -> dict[str, Source]:
     """Returns the definitions that no applied source provides, by table and upstream first."""
     applied = {source.table: source for source in definitions.library.sources()}
     views = (
-        v for each in definitions.kept for v in (each, *(j.view for j in each.source.joined_views))
+        v for each in definitions.kept for v in (each, *(j.view for j in joined_views(each.source)))
     )
     tables: dict[str, Source] = {}
     for view in views:

@@ -30,20 +30,17 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.times import format_time
 from tondo.features.batch.bad_value_remarks import bad_value_remarks
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.serial import from_data
 from tondo.features.errors import Conflict, DamagedData
 from tondo.features.findings import Finding
 from tondo.features.findings.reporting import stop_on_errors
 from tondo.features.findings.results import with_findings
 from tondo.features.offline.checks.empty_features import empty_feature_remarks, read_result_batches
 from tondo.features.offline.checks.key_spellings import key_spelling_remarks
-from tondo.features.offline.checks.label_remarks import (
-    horizon_remarks,
-    label_remarks,
-)
+from tondo.features.offline.checks.label_remarks import horizon_remarks, label_remarks
 from tondo.features.offline.checks.split_remarks import split_remarks
 from tondo.features.offline.checks.stored_review import stored_data_remarks
 from tondo.features.offline.checks.text_constants import join_constant_remarks

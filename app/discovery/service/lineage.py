@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tondo.app.catalog.resources import Resource
-from tondo.features.definitions.joined import joined_column
+from tondo.features.definitions.join_checks import joined_column
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import (
     FeatureService,
@@ -19,6 +19,7 @@ from tondo.features.definitions.views import (
     RequestView,
     ServiceMember,
     ViewRole,
+    joined_views,
 )
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import aggregations_in
@@ -63,7 +64,7 @@ def _view_edges(view: FeatureView | RequestView) -> Iterator[LineageEdge]:
     if isinstance(view, FeatureView):
         source = view.source.name
         yield from ((events_node, f"column/{source}.{column}") for column in view.columns_read({}))
-        for join in view.source.joined_views:
+        for join in joined_views(view.source):
             names = join.view.features
             joined_features |= {
                 joined_column(join.role, name): f"{join.view.name}:{name}" for name in names

@@ -9,7 +9,7 @@ from tondo.app.catalog.key_lineage import KeyLineage
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.request_events import supporting_aggregations
 from tondo.features.definitions.sources import Source
-from tondo.features.definitions.views import FeatureView, RequestView, ViewRole
+from tondo.features.definitions.views import FeatureView, RequestView, ViewRole, joined_views
 from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import feature_references
@@ -101,7 +101,7 @@ def _source_key_columns(lineage: KeyLineage, source: Source) -> KeyBearingColumn
         columns[0]: True for columns in lineage.table(source.table).erased if len(columns) == 1
     }
     return (
-        _output_key_features(lineage, ((join.role, join.view) for join in source.joined_views), [])
+        _output_key_features(lineage, ((join.role, join.view) for join in joined_views(source)), [])
         | key_columns
     )
 

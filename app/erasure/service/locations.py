@@ -39,6 +39,7 @@ from tondo.app.runs.service.run_folder import is_run_active
 from tondo.app.streams.service.processors import checkpoint_folder
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
+from tondo.features.definitions.views import joined_views
 from tondo.features.offline.ingest import ERASED_AT_KEY
 from tondo.features.offline.lake import (
     OFFSET_COLUMN,
@@ -48,11 +49,7 @@ from tondo.features.offline.lake import (
     RowMatcher,
 )
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.offline.training_set import (
-    SPINE_FILE,
-    contains_entity,
-    erase_from_training_set,
-)
+from tondo.features.offline.training_set import SPINE_FILE, contains_entity, erase_from_training_set
 from tondo.features.online.change_list import CHANGE_LIST_KEYS
 from tondo.features.online.store import OnlineStore, Version
 from tondo.features.stream.checkpoint import erase_cells
@@ -460,7 +457,7 @@ def _erase_cells(
 
 
 def _has_changed(source: Source, survey: Survey) -> bool:
-    joined_sources = (join.view.source for join in source.joined_views)
+    joined_sources = (join.view.source for join in joined_views(source))
     return source.table in survey.changed or any(
         _has_changed(each, survey) for each in joined_sources
     )

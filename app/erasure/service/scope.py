@@ -26,12 +26,12 @@ from tondo.app.installation.audit_log.entries import REFUSED
 from tondo.app.installation.audit_log.record import mark_recorded
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.history import HISTORY_SUFFIX
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
-from tondo.features.definitions.views import FeatureView
+from tondo.features.definitions.views import FeatureView, joined_views
 from tondo.features.offline.training_set import RECORD_FILE, load_training_set
 from tondo.features.online.placement.markers import RESERVATION_SUFFIX
 from tondo.features.online.store import OnlineStore
@@ -206,7 +206,7 @@ class ErasureScope:
             table = view.source.table
             other_roles = {*lineage.table(table).erased} - {*lineage.view_key_columns(view)}
             return lineage.has_column(table, [*other_roles]) or any(
-                lineage.reads_entity(join.view.source) for join in view.source.joined_views
+                lineage.reads_entity(join.view.source) for join in joined_views(view.source)
             )
 
         return sorted({view.name for view in views if may_count_events(view)})

@@ -20,7 +20,7 @@ from tondo.app.installation.pending_erasures import edit_pending, read_pending
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.key_mappings import key_expressions
 from tondo.features.definitions.sources import Source
-from tondo.features.definitions.views import FeatureView
+from tondo.features.definitions.views import FeatureView, joined_views
 from tondo.features.derived.side_tables import locate_views
 from tondo.features.online.materialize import materialize
 from tondo.features.online.reads.erasure_mask import StaleView, key_digest
@@ -165,7 +165,7 @@ def _affects_others(view: FeatureView, survey: Survey) -> bool:
 
 def _joins_gaps(view: FeatureView, survey: Survey) -> bool:
     """Whether stream workers would join the view's new events with incomplete cells."""
-    names = (view_id(join.view) for join in view.source.joined_views)
+    names = (view_id(join.view) for join in joined_views(view.source))
     return view.source.stream is not None and any(
         survey.referencing_keys(name) - survey.own_keys(name) for name in names
     )

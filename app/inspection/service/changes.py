@@ -8,8 +8,8 @@ from tondo.app.inspection.results import RunChanges
 from tondo.app.inspection.service.holdout import Holdout
 from tondo.app.times import format_time
 from tondo.features.definitions.fingerprint import fingerprint_data
-from tondo.features.definitions.joined import with_features
 from tondo.features.definitions.plan import select_outputs
+from tondo.features.definitions.views import with_features
 from tondo.features.durations import duration
 from tondo.training.definition.digests import changed_fields
 from tondo.training.gallery import ModelVersion

@@ -17,10 +17,10 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.projects.service.permissions import check_source_readable
 from tondo.features.batch.timeline import format_time
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.periods import Period, format_period
 from tondo.features.definitions.schedule import Schedule
-from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY, Duration
 from tondo.features.findings import Finding

@@ -27,9 +27,9 @@ from tondo.app.runs.service.trainers import create_trainer
 from tondo.app.runs.service.training_quota import training_slot
 from tondo.app.runs.service.user_errors import locate_user_errors
 from tondo.app.user_code.service.models import is_stored_code, stored_model_file
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.user_code import code_digests
 from tondo.features.offline.join import create_local_join
 from tondo.features.offline.training_set import load_training_set

@@ -13,9 +13,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.catalog.resources import Resource
-from tondo.app.data.service.derived_state import (
-    check_derived_table,
-)
+from tondo.app.data.service.derived_state import check_derived_table
 from tondo.app.data.service.large_work import create_join
 from tondo.app.data.service.origins import record_origin
 from tondo.app.errors import BadInput
@@ -34,7 +32,7 @@ from tondo.app.runs.service.served_training import (
 from tondo.app.runs.service.spine_origins import spine_origins
 from tondo.app.user_code.service.storing import store_plan_functions
 from tondo.features.batch.queries import Ints, Mask
-from tondo.features.definitions.fingerprint import plan_covers
+from tondo.features.definitions.comparison import plan_covers
 from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan

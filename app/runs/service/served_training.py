@@ -25,7 +25,7 @@ from tondo.app.data.service.served_log import (
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE
-from tondo.features.definitions.fingerprint import plan_covers
+from tondo.features.definitions.comparison import plan_covers
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import Condition, Lake

@@ -23,7 +23,7 @@ from tondo.app.installation.settings import single_node_settings
 from tondo.app.streams.service.feeds import open_exclusive_feed
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
-from tondo.features.definitions.views import FeatureView
+from tondo.features.definitions.views import FeatureView, joined_views
 from tondo.features.system.privacy import create_private_folder
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.logs import add_log_fields, log_as_json
@@ -69,7 +69,7 @@ def open_processor(
     from tondo.features.stream.snapshots import open_checkpoint
 
     stream = str(source.stream)
-    if any(join.view.source.derived for view in views for join in view.source.joined_views):
+    if any(join.view.source.derived for view in views for join in joined_views(view.source)):
         from tondo.features.derived.side_tables import locate_views
 
         views = locate_views(platform.lake(), views)

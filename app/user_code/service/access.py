@@ -29,8 +29,8 @@ from tondo.app.user_code.service.references import (
     resource_code,
 )
 from tondo.app.user_code.service.storing import store_bundles
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.fingerprint import fingerprint_of
-from tondo.features.definitions.serial import from_data
 from tondo.features.user_code.locations import captured_bundle
 from tondo.serving.errors import Forbidden
 

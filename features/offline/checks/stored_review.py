@@ -16,7 +16,7 @@ from tondo.features.algebra.view import Times, to_micros_array
 from tondo.features.batch.bad_value_remarks import error_remarks, view_error_causes
 from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.sources import Source
-from tondo.features.definitions.views import FeatureView
+from tondo.features.definitions.views import FeatureView, joined_views
 from tondo.features.errors import BadInput, Conflict, NotFound, Unavailable
 from tondo.features.findings import Finding
 from tondo.features.offline.checks.column_history import missing_history_remarks
@@ -55,7 +55,7 @@ def stored_data_remarks(
     """
     views_by_source: dict[str, list[FeatureView]] = {}
     for view in views:
-        for consumer in (view, *(role.view for role in view.source.joined_views)):
+        for consumer in (view, *(role.view for role in joined_views(view.source))):
             source_views = views_by_source.setdefault(consumer.source.name, [])
             source_views += [consumer] * (consumer not in source_views)
     for source_views in views_by_source.values():

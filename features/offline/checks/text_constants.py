@@ -11,7 +11,8 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.features.definitions.expectations import Expect
-from tondo.features.definitions.joined import join_plan, joined_column
+from tondo.features.definitions.join_checks import joined_column
+from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import Feature, FeatureView

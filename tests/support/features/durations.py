@@ -9,7 +9,8 @@ import orjson
 
 import tondo.features as f
 from tondo.features import col, ref
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 
 NOW = datetime(2026, 6, 1, tzinfo=UTC)
 SCHEMA = {"k": str, "at": datetime, "due": datetime, "n": int, "wait_us": int}

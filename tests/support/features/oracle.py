@@ -19,6 +19,7 @@ from tests.support.features.oracle_windows import in_time_window, newest_events
 from tondo.features.algebra.hyperloglog import register_and_rank
 from tondo.features.definitions.plan import RequestPlan, ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import joined_views
 from tondo.features.errors import ValueStateError
 from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
 from tondo.features.language.derivation import feature_references
@@ -53,7 +54,7 @@ def joined(
 def rows_of(source: Source, sources: Mapping[str, Sequence[Row]]) -> Sequence[Row]:
     """A source's rows, each with the features that it is joined with, as of when it was known."""
     rows = sources[source.name]
-    for one in source.joined_views:
+    for one in joined_views(source):
         view, inner = one.view, sources[one.view.source.name]
         plan = ViewPlan.from_view(one.role, view, one.key_columns, tuple(view.features))
         answers = [

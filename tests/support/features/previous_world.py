@@ -16,6 +16,7 @@ from tests.support.features.oracle import joined
 from tondo.features import FeatureService, FeatureView, Source
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.views import joined_views
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_table_spec
 from tondo.features.offline.memory import MemoryLake
@@ -44,7 +45,7 @@ class World:
     def __init__(self, folder: Path, view: FeatureView, fuse: Fuse | None = None) -> None:
         self.view, self._folder, self._fuse = view, folder, fuse or Fuse()
         self.plan = resolve(Library.from_definitions([view]), FeatureService("s", [view]))
-        self.sources = [*(join.view.source for join in view.source.joined_views), view.source]
+        self.sources = [*(join.view.source for join in joined_views(view.source)), view.source]
         self.clock, self.lake, self.store = ManualClock(20_000), MemoryLake(), MemoryStore()
         self.logs = {each.name: MemoryLog(each.partitions, self.clock) for each in self.sources}
         for source in self.sources:

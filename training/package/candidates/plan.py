@@ -9,8 +9,9 @@ from dataclasses import asdict, dataclass, replace
 from functools import cached_property, reduce
 from typing import Any
 
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.plan import OutputFeature, RequestPlan, ServicePlan
-from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
+from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.definitions.views import FeatureView, RequestView
 from tondo.features.language.expressions import Expr, Ref
 from tondo.features.online.view_ids import index_id

@@ -17,8 +17,9 @@ from tondo.app.discovery.service.lineage import lineage_edges
 from tondo.app.discovery.service.rows import feature_listing_rows
 from tondo.app.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import open_platform
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.mistakes.units import bare_number_warnings
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.language.zones import uses_zones
 from tondo.features.offline.checks.empty_features import expired_features
 

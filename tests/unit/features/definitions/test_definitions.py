@@ -15,7 +15,8 @@ import pytest
 
 import tondo.features as f
 from tondo.features import Source
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.values.frozen import structural_key
 

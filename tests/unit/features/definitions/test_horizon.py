@@ -5,7 +5,8 @@ import pandas as pd
 import pytest
 
 import tondo.features as f
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 
 CALENDARS = [
     ("D", {"step": f.days(1)}),

@@ -25,7 +25,8 @@ from tondo.features import (
     last,
     mean,
 )
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 
 ITEM, USER = Entity("item", key="item", type=int), Entity("user", key="user")
 CHANGES = Source("changes", table="lake.changes", event_time="at",

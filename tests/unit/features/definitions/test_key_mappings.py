@@ -5,10 +5,11 @@ from dataclasses import replace
 import pytest
 
 import tondo.features as f
-from tondo.features.definitions.fingerprint import plan_covers
+from tondo.features.definitions.comparison import plan_covers
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import select_outputs
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.errors import DefinitionError
 
 SOURCE = f.Source("s", table="lake.s", event_time="t", schema={"k": int, "x": float, "t": "time"})

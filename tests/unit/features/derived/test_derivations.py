@@ -10,7 +10,8 @@ import pytest
 
 import tondo.features as f
 from tests.support.features.derived_lake import LINES, DerivedLake, derived
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.derived.sql import check_query
 from tondo.features.durations import DAY
 

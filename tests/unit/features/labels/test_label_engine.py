@@ -12,8 +12,9 @@ import pytest
 import tondo.features as f
 from tests.support.features.label_data import day, lake_of, micros, source
 from tondo.features.batch.timeline import Timeline
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.schedule import Schedule
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.labels.engine import label_rows
 from tondo.features.labels.regular_rows import regular_rows
 

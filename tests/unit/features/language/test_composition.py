@@ -7,7 +7,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 import tondo.features as f
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.language.feature_text import format_feature
 
 X, AT = f.col("x"), f.col("at")

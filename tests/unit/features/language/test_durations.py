@@ -32,7 +32,8 @@ from tests.support.features.durations import (
     view,
 )
 from tondo.features import col, days, hours, minutes, ref, seconds
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.errors import DefinitionError
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.units import Units

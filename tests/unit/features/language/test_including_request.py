@@ -11,8 +11,9 @@ import pytest
 
 import tondo.features as f
 from tondo.features.batch.join import join_in_memory
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.plan import select_outputs
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.offline.joining import staged_join
 from tondo.features.offline.joining.join_work import JoinJob
 from tondo.features.offline.joining.spine import spine_parts

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from tondo import features as f
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.durations import DAY
 from tondo.features.language.feature_text import format_feature
 

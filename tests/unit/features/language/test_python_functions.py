@@ -9,7 +9,8 @@ import numpy as np
 import pytest
 
 import tondo.features as f
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 
 AT, TEXT = datetime(2025, 1, 1, tzinfo=UTC), f.col("text")
 

@@ -21,8 +21,9 @@ from tondo.features.algebra.decay import Decayed, weight_at
 from tondo.features.algebra.ranking import Mode
 from tondo.features.algebra.values import finish_partial
 from tondo.features.batch.bad_value_remarks import view_error_causes
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.plan import ViewPlan
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.durations import DAY, HOUR, SECOND
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader

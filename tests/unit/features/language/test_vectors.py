@@ -12,8 +12,9 @@ import pytest
 
 import tondo.features as f
 from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.fingerprint import fingerprint_of
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.errors import DefinitionError
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.offline.lake import source_table_spec

@@ -16,7 +16,8 @@ import pytest
 from tzdata import IANA_VERSION
 
 import tondo.features as f
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import ValueStateError
 from tondo.features.language.compile_columns import compile_columns

@@ -17,7 +17,8 @@ from tests.support.features.hybrid_world import (
     totals,
 )
 from tondo import features as f
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.durations import DAY, FOREVER, HOUR
 from tondo.features.errors import BadInput, Conflict, DefinitionError
 from tondo.features.offline.hybrid.expiry import expire_replaced_events

@@ -13,7 +13,8 @@ import pytest
 
 import tondo.features as f
 from tests.support.features.workbooks import write_workbook
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import ColumnContext

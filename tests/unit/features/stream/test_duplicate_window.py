@@ -19,7 +19,8 @@ from tondo.actors.online.stream_worker import StreamWorker
 from tondo.features import days
 from tondo.features.algebra.state import EntityState
 from tondo.features.batch.view_test import events_table
-from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.durations import DAY
 from tondo.features.errors import DefinitionError
 from tondo.features.offline.checks.stored_review import count_unmatched_before_images

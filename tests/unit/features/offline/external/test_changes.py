@@ -19,7 +19,8 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features import Entity, FeatureView, Query, Source, col, count, days
 from tondo.features import sum as total
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.errors import BadInput, Conflict, Unavailable
 from tondo.features.findings.results import read_findings
 from tondo.features.offline.external.opening import open_external

@@ -34,8 +34,9 @@ from tests.support.features.outside_tables import (
 )
 from tondo.features import Delta, Iceberg, Parquet, Query, days, hours
 from tondo.features.algebra.view import valid_events
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.external_tables import ExternalLocation
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.errors import (
     BadInput,
     Conflict,
