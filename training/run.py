@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import shutil
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
@@ -12,9 +11,7 @@ from pathlib import Path
 from typing import Protocol, TypeVar
 
 import orjson
-import pyarrow as pa
 
-from tondo.features.definitions.plan import ServicePlan
 from tondo.features.findings import Finding
 from tondo.features.findings.finding import run_checks
 from tondo.features.findings.results import read_findings, with_findings
@@ -31,15 +28,10 @@ from tondo.training.evaluation_page.importance import tree_importances
 from tondo.training.evaluation_page.remarks import feature_warnings
 from tondo.training.evaluation_page.results import PageMeasurements
 from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
-from tondo.training.gates.comparison import (
-    Comparison,
-    FeatureJoiner,
-    evaluate_baseline,
-    frame_for_service,
-)
-from tondo.training.gates.learned_rows import SeenRows, training_cutoff_override
+from tondo.training.gates.comparison import Comparison, evaluate_baseline, frame_for_service
+from tondo.training.gates.learned_rows import training_cutoff_override
 from tondo.training.gates.naive import best_rule
-from tondo.training.gates.objections import Interface, Objections, leaks_into
+from tondo.training.gates.objections import Interface, leaks_into
 from tondo.training.gates.promotion import Decision, Hold, Promote
 from tondo.training.gates.verdict import Scores, Verdict, judge
 from tondo.training.head_start import head_starts, result_of, start_early
@@ -50,12 +42,13 @@ from tondo.training.package.child import with_retries
 from tondo.training.package.memory import profile_package
 from tondo.training.package.validation import prepare_validation
 from tondo.training.progress import Progress, ProgressReporter, ignore_progress
-from tondo.training.provenance import CodeState, library_versions
+from tondo.training.provenance import library_versions
 from tondo.training.refit import Refit, refit_notes, refit_on_all_rows, refit_problem, refit_record
 from tondo.training.results import ModelInputs, NaiveScore
 from tondo.training.rows.forecast_rows import forecast_inputs
 from tondo.training.rows.population import population_inputs
 from tondo.training.rows.spilling import should_spill
+from tondo.training.run_inputs import RunInputs
 from tondo.training.scoring.evaluation import Evaluation
 from tondo.training.scoring.joined_segments import join_segments, with_segments
 from tondo.training.scoring.plots import plot_evaluation
@@ -66,7 +59,7 @@ from tondo.training.scoring.popularity import (
 )
 from tondo.training.scoring.retrieval import evaluation_runtime, retrieval_items
 from tondo.training.scoring.segments import segment_rows, small_segment_remarks
-from tondo.training.stepping import CacheContext, CompletedStep, RemoteStepRunner, Stepper
+from tondo.training.stepping import CompletedStep, RemoteStepRunner, Stepper
 from tondo.training.steps import RunContext, drift_baseline
 from tondo.training.trainers.port import FittedModel, Trainer
 
@@ -92,49 +85,6 @@ class RunPorts:
     baseline_trainer: Trainer | None = None
     commit: Callable[[], None] = lambda: None
     elsewhere: RemoteStepRunner | None = None
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class RunInputs:
-    """The data, code and champion that a training run uses.
-
-    Attributes:
-        frames: The training frames by feature service.
-        plans: The service plans for baselines that reuse another service's frame.
-        parents: The versions that the new version is derived from.
-        caching: The step cache settings, or None to run every step.
-        join: Computes the champion's original features if their definitions have changed.
-    """
-
-    run_id: str
-    frames: Mapping[str, TrainingFrame]
-    folder: Path
-    code: CodeState
-    plans: Mapping[str, ServicePlan] = field(default_factory=dict)
-    champion: Package | None = None
-    parents: tuple[int, ...] = ()
-    caching: CacheContext | None = None
-    join: FeatureJoiner | None = None
-    champion_learned: SeenRows | None = None
-    """The rows that the champion was trained on, which the comparison excludes."""
-    most_lost: float = math.inf
-    """The maximum relative regression from the champion, regardless of the model's gates."""
-    champion_recorded: Mapping[str, float | None] = field(default_factory=dict)
-    """The champion's metrics on its own test rows."""
-    label: str = ""
-    """The label definition to store with the version."""
-    label_change: str = ""
-    """A description of any label change. If set, the champion comparison is skipped."""
-    segment_plan: ServicePlan | None = None
-    """The features that segments read from outside the model's service."""
-    labeled_rows: pa.Table | None = None
-    """All rows of the spine with the time at which they became known, for the naive rules."""
-    recommender: RunCandidates | None = None
-    objections: Objections = field(default_factory=Objections)
-    findings: Sequence[Finding] = ()
-    """What is known about the rows and features before the training."""
-    leaks: Sequence[Finding] = ()
-    """The leaks that the definitions prove for the service, whose model may not use them all."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)

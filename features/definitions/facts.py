@@ -8,7 +8,7 @@ import pyarrow as pa
 
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.composition import public_name
+from tondo.features.language.internal_names import public_name
 
 VALID_FROM_COLUMN, ARRIVAL_COLUMN = "__held_since", "__arrived_at"
 """Columns that Tondo adds: the time a row becomes valid, and its (slightly later) arrival time."""

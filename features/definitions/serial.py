@@ -27,6 +27,7 @@ from tondo.features.language.expressions import (
     QueryTime,
     Ref,
 )
+from tondo.features.language.functions.registry import FUNCTIONS
 from tondo.features.user_code.specs import FunctionSpec, Parameter, ResultField
 from tondo.features.values.checks import BareNumber
 
@@ -168,3 +169,13 @@ def _encode_scalar(value: Any) -> Any:
     if isinstance(value, Mapping):
         return {"map": {name: _encode_scalar(item) for name, item in value.items()}}
     return value
+
+
+def uses_zones(data: Any) -> bool:
+    """Whether a serialized definition, plan or expression uses a time zone."""
+    if isinstance(data, dict):
+        function = FUNCTIONS.get(str(data.get("op")))
+        index = None if function is None else function.zone_argument
+        has_zone = index is not None and index < len(data.get("args", ()))
+        return has_zone or any(map(uses_zones, data.values()))
+    return isinstance(data, list) and any(map(uses_zones, data))

@@ -39,12 +39,7 @@ from tondo.features.language.aggregation_types import (
     output_dtype,
 )
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.composition import (
-    aggregation_hint,
-    aggregations_in,
-    flatten,
-    public_name,
-)
+from tondo.features.language.composition import aggregation_hint, aggregations_in, flatten
 from tondo.features.language.derivation import (
     check_expr_size,
     error_context,
@@ -54,6 +49,7 @@ from tondo.features.language.derivation import (
     with_dependencies,
 )
 from tondo.features.language.expressions import Expr, reject_incomplete_when, to_expr, walk
+from tondo.features.language.internal_names import public_name
 from tondo.features.language.previous import reject_previous, uses_previous, without_previous
 from tondo.features.language.python_calls import RecordCall
 from tondo.features.language.units import Quantity, Units, has_microsecond_suffix

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.composition import public_name
 from tondo.features.language.expressions import Aggregated, Expr, uses_query_time, walk
+from tondo.features.language.internal_names import public_name
 from tondo.features.language.types import annotate_types, can_fail, infer_dtype
 from tondo.features.values.dtypes import DType, is_list
 from tondo.features.values.naming import did_you_mean

@@ -13,10 +13,10 @@ from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.equivalence import computation_key
 from tondo.features.language.expressions import Aggregated, Call, Expr, Ref, walk
 from tondo.features.language.hints import METHOD_HINTS
+from tondo.features.language.internal_names import internal_name, is_internal
 from tondo.features.values.frozen import structural_key
 
 Feature = Aggregation | Expr
-_SEPARATOR = "#"
 
 _AGGREGATION_OF_METHOD = {"n_unique": "distinct"} | {
     name: name for name in ("max", "mean", "median", "min", "quantile", "stddev", "sum", "variance")
@@ -52,7 +52,7 @@ def flatten(features: Mapping[str, Feature], *, share: bool = True) -> dict[str,
         aggregations = {identify(each): each for each in aggregations_in(expr)}
         for number, (key, aggregation) in enumerate(aggregations.items(), start=1):
             if key not in names:
-                names[key] = f"{name}{_SEPARATOR}{number}"
+                names[key] = internal_name(name, number)
                 flat_features[names[key]] = aggregation
         flat_features[name] = map_leaves(expr, to_reference)
     return flat_features
@@ -80,22 +80,6 @@ def aggregations_in(feature: Feature) -> list[Aggregation]:
     if isinstance(feature, Aggregation):
         return [feature]
     return [*{node.aggregation: None for node in walk(feature) if isinstance(node, Aggregated)}]
-
-
-def is_internal(name: str) -> bool:
-    """Whether ``flatten`` made up this name."""
-    return _SEPARATOR in name
-
-
-def public_name(name: str) -> str:
-    """Returns the name of the feature that contains an aggregation, for use in messages."""
-    return name.partition(_SEPARATOR)[0]
-
-
-def describe_name(name: str) -> str:
-    """Formats one of an expression's ``names()`` for a message."""
-    is_nested = name.startswith("@") and is_internal(name)
-    return "an aggregation" if is_nested else repr(name.removeprefix("@"))
 
 
 def modify_aggregations(

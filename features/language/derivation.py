@@ -7,8 +7,8 @@ from contextlib import contextmanager
 
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.composition import public_name
 from tondo.features.language.expressions import Call, Expr, Ref, uses_query_time
+from tondo.features.language.internal_names import public_name
 from tondo.features.language.types import infer_dtype
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean

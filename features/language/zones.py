@@ -14,7 +14,6 @@ from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from functools import cache
 from importlib import resources
-from typing import Any
 from zoneinfo import ZoneInfo
 
 import numpy as np
@@ -26,7 +25,6 @@ from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import DefinitionError, ValueStateError
 from tondo.features.language.civil import period_start
 from tondo.features.language.columns import Result, to_numpy
-from tondo.features.language.functions.registry import FUNCTIONS
 from tondo.features.values.naming import is_zone_abbreviation
 
 Times = npt.NDArray[np.int64]
@@ -43,16 +41,6 @@ _MIN_TIMESTAMP_S, _MAX_TIMESTAMP_S = -4 * _GREGORIAN_CYCLE_S, 19 * _GREGORIAN_CY
 """The years 370 and 9570: well inside the range of ``datetime``, and outside any zone's history."""
 _INT64 = np.iinfo(np.int64)
 _INT_MIN, _INT_MAX = int(_INT64.min), int(_INT64.max)
-
-
-def uses_zones(data: Any) -> bool:
-    """Whether a serialized definition, plan or expression uses a time zone."""
-    if isinstance(data, dict):
-        function = FUNCTIONS.get(str(data.get("op")))
-        index = None if function is None else function.zone_argument
-        has_zone = index is not None and index < len(data.get("args", ()))
-        return has_zone or any(map(uses_zones, data.values()))
-    return isinstance(data, list) and any(map(uses_zones, data))
 
 
 @cache

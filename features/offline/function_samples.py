@@ -16,8 +16,8 @@ from tondo.features.definitions.views import FeatureService, FeatureView, Reques
 from tondo.features.errors import DefinitionError, TondoError
 from tondo.features.language.columns import from_array, storage_type
 from tondo.features.language.compile_columns import Column, compile_columns
-from tondo.features.language.composition import public_name
 from tondo.features.language.expressions import Call, Expr, lit, when
+from tondo.features.language.internal_names import public_name
 from tondo.features.language.previous import without_previous
 from tondo.features.language.python_calls import calls_python, select_inputs, spec_of
 from tondo.features.language.python_examples import SAMPLE_ROWS, example_columns, generated_columns

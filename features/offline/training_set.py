@@ -24,10 +24,10 @@ from tondo.features.batch.bad_values import BadValueCounts
 from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.joined import sources_by_table
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.serial import to_canonical_json, to_data
+from tondo.features.definitions.serial import to_canonical_json, to_data, uses_zones
 from tondo.features.definitions.subject import Subject
 from tondo.features.errors import Conflict, DamagedData, NotFound
-from tondo.features.language.zones import TZDATA_VERSION, uses_zones
+from tondo.features.language.zones import TZDATA_VERSION
 from tondo.features.offline.external.opening import last_erasure
 from tondo.features.offline.join import Join, create_local_join
 from tondo.features.offline.joining.engine import JoinReport

@@ -17,11 +17,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import (
-    on_time_events,
-    to_micros_array,
-    valid_events,
-)
+from tondo.features.algebra.view import on_time_events, to_micros_array, valid_events
 from tondo.features.batch.join import (
     assemble_output_table,
     key_table,
@@ -37,8 +33,8 @@ from tondo.features.offline.joining.join_work import event_partition_key
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
 from tondo.features.online.position_join.event_buckets import drop_duplicates
 from tondo.features.online.position_join.kernel import PositionKernel
-from tondo.features.online.position_join.positions import Positions
 from tondo.features.online.recomputing.backfills import Backfill
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN, Positions
 from tondo.features.online.recomputing.rejoined import RejoinFunction
 from tondo.features.online.recomputing.served_events import (
     ChunkReader,
@@ -48,7 +44,6 @@ from tondo.features.online.recomputing.served_events import (
 )
 from tondo.features.online.served import Position
 
-REQUEST_TIME_COLUMN = "__at"
 _POSITION_COLUMNS = [PARTITION_COLUMN, OFFSET_COLUMN]
 
 

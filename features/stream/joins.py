@@ -33,7 +33,7 @@ from tondo.features.offline.joining.engine import thread_runner
 from tondo.features.offline.joining.snapshots import pin_snapshots
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.outputs import nested_scratch_dir
-from tondo.features.online.entity_histories import all_histories
+from tondo.features.online.loading.entity_histories import all_histories
 from tondo.features.online.loading.full_load import cells_before_cut
 from tondo.features.online.reads.cache import CachedEntity
 from tondo.features.online.reads.views import ViewReader

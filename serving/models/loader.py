@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.online.grid_reader import GridReader
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.cache import CacheBudget
 from tondo.features.online.reads.erasure_mask import ErasureMask
-from tondo.features.online.reads.grid import GridReader
 from tondo.features.online.reads.invalidation import ChangeFeed
 from tondo.features.online.reads.staleness import FreshnessCheck, LatestFreshness
 from tondo.features.online.store import OnlineReads
@@ -52,9 +52,7 @@ from tondo.training.package.columns import category_codes, matrix_dtype, narrowe
 from tondo.training.package.devices import CPU, GPU, GpuRefused
 from tondo.training.package.input_checks import conversions_by_input
 from tondo.training.package.manifest import parse_stored_plan
-from tondo.training.package.map_inputs import (
-    client_input_names,
-)
+from tondo.training.package.map_inputs import client_input_names
 from tondo.training.package.own_code.values import column_kinds, drift_encoder
 
 if TYPE_CHECKING:

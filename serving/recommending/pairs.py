@@ -17,7 +17,7 @@ from tondo.features.online.blocks import IS_FLOAT, IS_INT, PACKED_VALUE, ServedB
 from tondo.training.package.arrays import Ints
 from tondo.training.package.candidates.plan import CandidatePlan
 from tondo.training.package.columns import output_types
-from tondo.training.package.towers import narrow_plan
+from tondo.training.package.plan_pruning import narrow_plan
 
 _PACKED_TYPES = {"float": IS_FLOAT, "int": IS_INT, "time": IS_INT}
 _TYPE_OF_TAG = bytes(tag & 15 for tag in range(256))

@@ -51,6 +51,14 @@ class Module:
             elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
                 yield node.module
 
+    def imported_names(self) -> Iterator[str]:
+        """Like ``imports``, but ``from a import b`` gives ``a.b``, which may be a module."""
+        for node in self._statements:
+            if isinstance(node, ast.Import):
+                yield from (alias.name for alias in node.names)
+            elif isinstance(node, ast.ImportFrom):
+                yield from (f"{node.module}.{alias.name}" for alias in node.names)
+
     def functions(self) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
         """Every function and method."""
         for node in self._statements:

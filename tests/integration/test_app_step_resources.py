@@ -28,7 +28,8 @@ from tondo.training.errors import TrainingError
 from tondo.training.gallery import MemoryGallery
 from tondo.training.progress import ignore_progress
 from tondo.training.provenance import code_state
-from tondo.training.run import RunInputs, RunPorts, run_model
+from tondo.training.run import RunPorts, run_model
+from tondo.training.run_inputs import RunInputs
 from tondo.training.stepping import CacheContext
 from tondo.training.steps import RunContext, prepare
 from tondo.training.trainers.xgboost import LocalTrainer

@@ -18,9 +18,10 @@ import pytest
 import tondo.features as f
 from tests.support.features.function_streams import CLICKS, USER, Streams, Switch, plan_of
 from tondo.features.offline.events import open_event_table
-from tondo.features.online.consistency import REQUEST_TIME_COLUMN, ConsistencyReport, LoggedRows
+from tondo.features.online.consistency import ConsistencyReport, LoggedRows
+from tondo.features.online.function_check import check_with_functions
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.recomputing.function_check import check_with_functions
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.features.online.recomputing.rejoined import rejoin_events
 from tondo.features.user_code.process_cache import current_cache
 

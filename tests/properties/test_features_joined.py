@@ -39,10 +39,10 @@ from tondo.features.offline.joining.engine import thread_runner
 from tondo.features.offline.lake import Lake, source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.tables import lake_events
-from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.features.testing import ManualClock
 
 Event = dict[str, Any]

@@ -34,12 +34,13 @@ from tondo.features.offline.joining.join_work import JoinJob
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.tables.event_files import EventFile, EventFiles
 from tondo.features.online import NOWHERE, consistency
+from tondo.features.online.lake_reads import LakeReads
 from tondo.features.online.materialize import materialize
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.reads.lake_reads import LakeReads
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.features.values.dtypes import to_arrow
 
-SOURCE, TIME = source(2, 15_000, "id"), consistency.REQUEST_TIME_COLUMN
+SOURCE, TIME = source(2, 15_000, "id"), REQUEST_TIME_COLUMN
 K, N, X = f.col("k"), f.col("n"), f.col("x")
 # Moves START to the moment when New York's clocks went back in 2024.
 TO_CLOCK_CHANGE = 1_730_613_600_000_000 - START

@@ -23,8 +23,8 @@ from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.plan import ServicePlan, select_outputs
 from tondo.features.definitions.serial import to_data
 from tondo.features.offline.join import join_table
-from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.features.testing import ManualClock
 
 NOW = 25_000

@@ -12,7 +12,7 @@ from tondo.app.edge.service.model_file import ModelFile
 from tondo.app.installation.freshness_file import read_freshness
 from tondo.features.durations import HOUR
 from tondo.features.online.freshness import Freshness
-from tondo.features.online.reads.grid import GridReader
+from tondo.features.online.grid_reader import GridReader
 from tondo.features.online.reads.staleness import LatestFreshness
 from tondo.features.testing import ManualClock
 

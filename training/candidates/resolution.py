@@ -17,7 +17,8 @@ from tondo.training.definition.candidates import Candidates, Nearest
 from tondo.training.package import Package, load_package
 from tondo.training.package.candidates.plan import CandidatePlan, NearestPlan
 from tondo.training.package.columns import output_types, resolve_refs
-from tondo.training.package.towers import TOWER_NAMES, narrow_plan
+from tondo.training.package.plan_pruning import narrow_plan
+from tondo.training.package.towers import TOWER_NAMES
 
 
 def resolve_candidates(candidates: Candidates, service: ServicePlan) -> CandidatePlan:

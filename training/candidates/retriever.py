@@ -26,7 +26,7 @@ from tondo.training.package.candidates.plan import EXCLUDE_COUNT, CandidatePlan
 from tondo.training.package.candidates.selection import QUERY, gather_candidates
 from tondo.training.package.candidates.vectors import Encoder
 from tondo.training.package.columns import compute_column, output_types
-from tondo.training.package.towers import narrow_plan
+from tondo.training.package.plan_pruning import narrow_plan
 from tondo.training.rows.groups import group_ids
 
 MAX_INDEXED_ROWS = 500_000_000

@@ -16,8 +16,8 @@ from tondo.training.candidates.training_pairs import LabeledQueries
 from tondo.training.package import Package
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.package.candidates.selection import MAX_CANDIDATES, QUERY
+from tondo.training.package.plan_pruning import narrow_plan
 from tondo.training.package.scoring import score_table
-from tondo.training.package.towers import narrow_plan
 from tondo.training.rows.groups import find_rows, list_ranks
 
 _ROUND_PAIRS = 5_000_000

@@ -6,11 +6,7 @@ from dataclasses import replace
 
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, label_values
-from tondo.training.gates.comparison import (
-    MIN_UNSEEN_ROWS,
-    predict_test_rows,
-    unseen_rows,
-)
+from tondo.training.gates.comparison import MIN_UNSEEN_ROWS, predict_test_rows, unseen_rows
 from tondo.training.gates.learned_rows import SeenRows
 from tondo.training.gates.promotion import Decision, Hold
 from tondo.training.gates.verdict import Scores, judge
@@ -20,7 +16,7 @@ from tondo.training.package.arrays import Floats
 from tondo.training.package.candidates.plan import CandidatePlan
 from tondo.training.package.child import with_retries
 from tondo.training.rows.spine import LABEL
-from tondo.training.run import RunInputs
+from tondo.training.run_inputs import RunInputs
 from tondo.training.scoring.evaluation import outcomes
 from tondo.training.scoring.metrics import compute_metrics
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -20,11 +19,9 @@ from tondo.training.gates.promotion import Decision, Hold, MetricValues, Promote
 from tondo.training.package.arrays import Floats, Ints, Matrix
 from tondo.training.package.child import with_retries
 from tondo.training.results import NaiveScore
+from tondo.training.run_inputs import RunInputs
 from tondo.training.scoring.joined_segments import join_segments
 from tondo.training.scoring.segments import segment_rows
-
-if TYPE_CHECKING:
-    from tondo.training.run import RunInputs
 
 
 @dataclass(frozen=True, slots=True, eq=False)

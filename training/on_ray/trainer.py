@@ -41,13 +41,9 @@ from tondo.training.on_ray.worker_store import (
 )
 from tondo.training.package.devices import CPU, GPU
 from tondo.training.progress import Progress, ProgressReporter, ignore_progress
+from tondo.training.trainers.local import local_trainer
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
-from tondo.training.trainers.resumable import (
-    Checkpoint,
-    local_trainer,
-    read_checkpoint,
-    write_checkpoint,
-)
+from tondo.training.trainers.resumable import Checkpoint, read_checkpoint, write_checkpoint
 from tondo.training.trainers.shared_job import SharedJob, share_job
 
 _PROGRESS_KEY, _ERROR_KEY, _ATTEMPTS_KEY, _USAGE_KEY = "progress", "error", "attempts", "taken"

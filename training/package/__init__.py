@@ -9,12 +9,13 @@ from tondo.training.package.columns import (
     matrix_columns,
     narrowed,
 )
+from tondo.training.package.content import PackageContent
 from tondo.training.package.digest import file_digest, tree_digest
 from tondo.training.package.manifest import Manifest, Parity
 from tondo.training.package.package import Package, load_package
 from tondo.training.package.runtimes import Runtime, open_runtime, preload_runtime
 from tondo.training.package.validation import Validation, validate_in_child
-from tondo.training.package.writer import PackageContent, write_package
+from tondo.training.package.writer import write_package
 
 __all__ = [
     "Baseline",

@@ -12,9 +12,9 @@ import orjson
 from tondo.features.definitions.comparison import plan_covers
 from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.serial import to_canonical_json, to_data
+from tondo.features.definitions.serial import to_canonical_json, to_data, uses_zones
 from tondo.features.errors import DamagedData
-from tondo.features.language.zones import TZDATA_VERSION, uses_zones, warn_on_tzdata_mismatch
+from tondo.features.language.zones import TZDATA_VERSION, warn_on_tzdata_mismatch
 from tondo.training.package.answer import Answer, parse_answer
 from tondo.training.package.candidates.plan import CandidatePlan, parse_candidates
 from tondo.training.package.columns import OTHER_CATEGORY, MatrixColumn, as_float64, matrix_dtype

@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from tondo.features.definitions.plan import ServicePlan, select_outputs
-from tondo.features.values.frozen import FrozenMap
 from tondo.training.package.answer import EMBEDDING, Answer
-from tondo.training.package.columns import MatrixColumn, input_names
+from tondo.training.package.columns import input_names
+from tondo.training.package.content import PackageContent
+from tondo.training.package.plan_pruning import prune_plan
 from tondo.training.package.structure.tensors import (
     Architecture,
     extract_submodule,
     read_architecture,
 )
-
-if TYPE_CHECKING:
-    from tondo.training.package.writer import PackageContent
 
 TOWER_NAMES = ("query", "item")
 
@@ -41,27 +37,6 @@ def tower_contents(content: PackageContent, model_path: Path) -> dict[str, Packa
         tower_name: _build_tower_content(content, model_path, architecture, tower_name, indexes)
         for tower_name, indexes in tower_indexes
     }
-
-
-def prune_plan(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> ServicePlan:
-    """Prunes a plan to the outputs, keys and request fields that ``columns`` need."""
-    return narrow_plan(plan, {name for column in columns for name in column.expr.names()})
-
-
-def narrow_plan(plan: ServicePlan, outputs: Collection[str]) -> ServicePlan:
-    """Prunes a plan to these output columns, and the keys and request fields that they need."""
-    subplan = select_outputs(plan, outputs)
-    requests = tuple(request for request in subplan.requests if request.features)
-    keys = tuple(key for view in subplan.views for key in plan.keys_of(view.role))
-    unread = {n: dtype for key in keys for n, dtype in key.fields.items() if n in subplan.unread}
-    return replace(
-        subplan,
-        requests=requests,
-        unread=FrozenMap(unread),
-        unread_fields=FrozenMap(),
-        unread_ids=FrozenMap(),
-        computed_keys=keys,
-    )
 
 
 def _build_tower_content(

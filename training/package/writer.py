@@ -2,21 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from contextlib import closing
-from dataclasses import dataclass
 from pathlib import Path
 
 import orjson
-import pyarrow as pa
 
-from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import Conflict
-from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Matrix
-from tondo.training.package.baseline import Baseline, Bins, bins_of
+from tondo.training.package.baseline import Baseline, bins_of
 from tondo.training.package.child import with_retries
-from tondo.training.package.columns import MatrixColumn, category_sizes
+from tondo.training.package.columns import category_sizes
+from tondo.training.package.content import PackageContent
 from tondo.training.package.digest import tree_digest
 from tondo.training.package.manifest import Manifest, Parity
 from tondo.training.package.own_code.archive import read_metadata
@@ -37,37 +33,6 @@ from tondo.training.package.parity import check_parity, decide_parity
 from tondo.training.package.runtimes import FILES, Runtime, open_runtime
 from tondo.training.package.samples import select_outputs, write_samples
 from tondo.training.package.towers import tower_contents
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class PackageContent:
-    """The data needed to write a model package.
-
-    Attributes:
-        model: The model file. For XGBoost, UBJSON truncated at the best round, without
-            feature names.
-        samples: Sample rows of service outputs.
-        reference: Histograms of the training features.
-        score_rows: Held-out rows whose scores form the baseline for prediction drift.
-        expected: The trainer's scores for ``score_rows``, if available.
-        answer: The kind and shape of the model's output.
-        drift_rows: Replaces ``score_rows`` in the baseline, if those are not typical.
-    """
-
-    family: str
-    plan: ServicePlan
-    columns: tuple[MatrixColumn, ...]
-    model: bytes
-    objective: str
-    samples: pa.Table
-    reference: Mapping[str, Bins]
-    score_rows: Matrix
-    primary_metric: str
-    framework: str = "xgboost"
-    framework_version: str = ""
-    expected: Floats | None = None
-    answer: Answer = PROBABILITY
-    drift_rows: Matrix | None = None
 
 
 def write_package(folder: Path, content: PackageContent) -> Package:

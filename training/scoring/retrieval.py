@@ -15,7 +15,7 @@ from tondo.training.dataset import Dataset
 from tondo.training.package import Package, Runtime
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.columns import input_names
-from tondo.training.package.towers import prune_plan
+from tondo.training.package.plan_pruning import prune_plan
 from tondo.training.scoring.scores import item_rank_ranges
 
 _MAX_PAIRS = 3_000_000_000

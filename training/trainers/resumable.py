@@ -166,26 +166,3 @@ def should_stop(checkpoint: Checkpoint, job: TrainingJob) -> bool:
     if not values or not job.early_stopping:
         return False
     return len(values) - 1 - best_round(values, job.metric) >= job.early_stopping
-
-
-def local_trainer(framework: str, device: str = CPU) -> ResumableTrainer:
-    """Returns the in-process trainer for a framework, importing only that library."""
-    if framework == "torch":
-        from tondo.training.trainers.torch import TorchTrainer
-
-        return TorchTrainer(device)
-    if framework == "text":
-        from tondo.training.trainers.text import TextTrainer
-
-        return TextTrainer(device)
-    if framework == "language":
-        from tondo.training.language.trainer import LanguageTrainer
-
-        return LanguageTrainer(device)
-    if framework == "lightgbm":
-        from tondo.training.trainers.lightgbm import LightGBMTrainer
-
-        return LightGBMTrainer(device)
-    from tondo.training.trainers.xgboost import LocalTrainer
-
-    return LocalTrainer(device=device)

@@ -16,7 +16,8 @@ from tondo.training.canvas import CanvasModel
 from tondo.training.definition.metrics import Metric
 from tondo.training.gates.comparison import frame_for_service
 from tondo.training.progress import Progress, ProgressReporter, ignore_progress
-from tondo.training.run import RunExecutor, RunInputs, RunPorts, create_context
+from tondo.training.run import RunExecutor, RunPorts, create_context
+from tondo.training.run_inputs import RunInputs
 from tondo.training.scoring.plots import plot_search
 from tondo.training.trainers.port import Trainer, TrainingJob
 from tondo.training.tuning.on_ray import Ports, search

@@ -25,8 +25,8 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import DAY
 from tondo.features.language.derivation import time_dependent_features
 from tondo.features.language.expressions import uses_query_time
+from tondo.features.online.grid_reader import GridReader
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.reads.grid import GridReader
 from tondo.features.system.clock import Clock
 from tondo.features.values.dtypes import to_arrow
 from tondo.serving.monitoring import DriftPolicy, FeatureDrift, Histogram, check
@@ -34,9 +34,7 @@ from tondo.serving.monitoring.input_counts import reference_histogram
 from tondo.training.package import Package
 from tondo.training.package.baseline import values_for_binning
 from tondo.training.package.columns import string_output_categories
-from tondo.training.package.map_inputs import (
-    with_maps_as_lists,
-)
+from tondo.training.package.map_inputs import with_maps_as_lists
 
 if TYPE_CHECKING:
     from tondo.features.offline.tables.maintenance import MaintainedLake

@@ -26,7 +26,7 @@ from tondo.training.package.candidates.index import ItemIndex
 from tondo.training.package.candidates.plan import EXCLUDE_COUNT, CandidatePlan
 from tondo.training.package.candidates.selection import QUERY
 from tondo.training.package.columns import output_types
-from tondo.training.package.towers import narrow_plan
+from tondo.training.package.plan_pruning import narrow_plan
 
 
 def user_plan(candidates: CandidatePlan) -> ServicePlan:

@@ -30,7 +30,7 @@ from tondo.training.definition.gpus import on_cpu
 from tondo.training.gallery import ModelVersion, check_not_pruned
 from tondo.training.package import load_package
 from tondo.training.provenance import CodeState
-from tondo.training.run import RunInputs
+from tondo.training.run_inputs import RunInputs
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import LazyTrainer
 

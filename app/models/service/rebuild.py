@@ -52,7 +52,8 @@ from tondo.training.package.samples import recorded_scores
 from tondo.training.package.validation import difference_from_recorded
 from tondo.training.provenance import CodeState, folder_digest, library_versions
 from tondo.training.refit import refit_on_all_rows
-from tondo.training.run import RunInputs, RunPorts, run_steps
+from tondo.training.run import RunPorts, run_steps
+from tondo.training.run_inputs import RunInputs
 from tondo.training.trainers.estimators.opaque import reuse_fallback_reason, trust_probes
 from tondo.training.trainers.named_outputs import rebuild_mode
 

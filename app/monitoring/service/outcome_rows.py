@@ -29,7 +29,7 @@ from tondo.features.offline.joining.snapshots import pin_snapshots
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.offline.shuffle.spill import SPILL_BUCKETS, SpillBuffer
-from tondo.features.online.consistency import REQUEST_TIME_COLUMN
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.spine_checks import row_source
 from tondo.training.rows.forecast_rows import map_times

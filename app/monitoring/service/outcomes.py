@@ -46,7 +46,7 @@ from tondo.features.labels.coverage import measure_coverage
 from tondo.features.labels.engine import LabeledRows, label_batches
 from tondo.features.offline.join import create_local_join
 from tondo.features.offline.shuffle.buckets import assign_buckets
-from tondo.features.online.consistency import REQUEST_TIME_COLUMN
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.training.canvas import CanvasModel
 from tondo.training.package.arrays import Floats
 from tondo.training.rows.labeled_spine import NO_TIME, read_times, with_applied_sources

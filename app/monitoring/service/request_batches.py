@@ -11,7 +11,7 @@ import pyarrow as pa
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.offline.shuffle.exchange import write_parts
 from tondo.features.offline.shuffle.spill import SPILL_BUCKETS, SpillBuffer
-from tondo.features.online.consistency import REQUEST_TIME_COLUMN
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 
 _INDEX = "__request_index"
 

@@ -14,7 +14,7 @@ from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Ints
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.offline.shuffle.spill import SPILL_BUCKETS, SpillBuffer
-from tondo.features.online.consistency import REQUEST_TIME_COLUMN
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 
 ROW_TIME = "__row_time"
 """The time of a row. In a result, it is null if the request has no match."""

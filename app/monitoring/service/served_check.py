@@ -43,13 +43,10 @@ from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Lake
 from tondo.features.offline.tables.maintenance import MaintainedLake
 from tondo.features.offline.training_set import staging_folder
 from tondo.features.online import consistency
+from tondo.features.online.comparable import comparable_rows, with_backfills
 from tondo.features.online.consistency import LoggedRows
+from tondo.features.online.function_check import check_with_functions, without_interruptions
 from tondo.features.online.materialize import key_conditions
-from tondo.features.online.recomputing.comparable import comparable_rows, with_backfills
-from tondo.features.online.recomputing.function_check import (
-    check_with_functions,
-    without_interruptions,
-)
 from tondo.features.online.recomputing.recomputed_calls import RecomputedCalls
 from tondo.features.online.recomputing.rejoined import rejoin_events
 from tondo.features.online.store import Version

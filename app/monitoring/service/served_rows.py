@@ -15,7 +15,7 @@ from tondo.features.durations import MINUTE
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.shuffle.row_sample import RowSample
 from tondo.features.offline.tables.maintenance import MaintainedLake
-from tondo.features.online.consistency import REQUEST_TIME_COLUMN
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.package import Package
 

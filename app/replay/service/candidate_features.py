@@ -30,10 +30,10 @@ from tondo.features.definitions.plan import OutputFeature, select_outputs
 from tondo.features.lineage.output_changes import changed_outputs, minimal_plan
 from tondo.features.offline.hybrid.boundary import boundary_key
 from tondo.features.offline.lake import Lake
+from tondo.features.online.comparable import expired_before
 from tondo.features.online.position_join.event_buckets import Mapper
 from tondo.features.online.position_join.join import PositionJoin
 from tondo.features.online.recomputing.backfills import with_joined_views
-from tondo.features.online.recomputing.comparable import expired_before
 from tondo.features.values.dtypes import to_arrow
 
 

@@ -26,7 +26,7 @@ from tondo.app.replay.service.scoring import different_scores, different_values
 from tondo.app.reports.numbers import format_share
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Mask, to_contiguous
-from tondo.features.online.consistency import REQUEST_TIME_COLUMN
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.training.comparison.accumulator import Comparison
 from tondo.training.comparison.batch import ComparedBatch, ComparisonSettings
 from tondo.training.comparison.results import ReplayComparison

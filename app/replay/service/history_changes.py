@@ -19,9 +19,9 @@ from tondo.features.batch.queries import Mask
 from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.offline.ingest import ERASED_AT_KEY, REPLACED_AT_KEY
+from tondo.features.online.comparable import change_marks, expired_before
 from tondo.features.online.recomputing.backfills import Backfill, find_backfill, with_joined_views
 from tondo.features.online.recomputing.boundaries import served_boundaries
-from tondo.features.online.recomputing.comparable import change_marks, expired_before
 from tondo.features.online.recomputing.served_events import NEVER
 from tondo.features.online.view_ids import view_id
 

@@ -18,8 +18,11 @@ import pyarrow.json as arrow_json
 from tondo.app.data.service.served_log import spine_from_log
 from tondo.features.batch.queries import Ints, Mask, to_contiguous
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.online.consistency import REQUEST_TIME_COLUMN
-from tondo.features.online.position_join.positions import AT_REQUEST_TIME, Positions
+from tondo.features.online.recomputing.positions import (
+    AT_REQUEST_TIME,
+    REQUEST_TIME_COLUMN,
+    Positions,
+)
 from tondo.features.values.dtypes import DType, to_arrow
 
 _INTEGER = re.compile(rb"(?<=[:,\[ ])(-?)(\d+)(?=[,\]}])")

@@ -23,7 +23,7 @@ from tondo.features.offline.joining.engine import MAX_THREADS
 from tondo.features.offline.shuffle.exchange import open_partition, write_parts
 from tondo.features.online.function_use import plan_functions
 from tondo.features.online.position_join.event_buckets import Mapper
-from tondo.features.online.position_join.positions import (
+from tondo.features.online.recomputing.positions import (
     AT_REQUEST_TIME,
     POSITION_PREFIX,
     UNAVAILABLE,

@@ -30,7 +30,7 @@ from tondo.features.batch.queries import Mask
 from tondo.features.definitions.plan import ServicePlan, select_outputs
 from tondo.features.online.function_use import plan_functions
 from tondo.features.online.position_join.join import PositionJoin
-from tondo.features.online.position_join.positions import UNAVAILABLE
+from tondo.features.online.recomputing.positions import UNAVAILABLE
 from tondo.features.user_code.failures import FunctionUnavailable
 from tondo.training.package import Runtime
 from tondo.training.package.answer import PREDICTION

@@ -40,7 +40,8 @@ from tondo.training.rows.learnable_rows import (
     with_fixed_split,
 )
 from tondo.training.rows.spine import complete_rows, read_spine, spine_table
-from tondo.training.run import RunInputs, RunPorts, run_steps
+from tondo.training.run import RunPorts, run_steps
+from tondo.training.run_inputs import RunInputs
 
 
 def train_candidate(

@@ -94,7 +94,8 @@ from tondo.training.rows.label_gaps import split_gaps, split_with_gaps
 from tondo.training.rows.labeled_spine import LabeledSpine
 from tondo.training.rows.learnable_rows import check_excluded_columns, with_fixed_split
 from tondo.training.rows.spine import spine_columns
-from tondo.training.run import Evidence, RunExecutor, RunInputs, RunPorts, execute_here, run_model
+from tondo.training.run import Evidence, RunExecutor, RunPorts, execute_here, run_model
+from tondo.training.run_inputs import RunInputs
 from tondo.training.stepping import CacheContext
 from tondo.training.trainers.port import LazyTrainer, Trainer
 from tondo.training.tuning.trial import add_to_report

@@ -16,7 +16,8 @@ from tondo.features.findings.results import with_findings
 from tondo.training.caching.keys import frame_digest, model_for_step, serialize_definition
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.gates.promotion import Hold, Promote
-from tondo.training.run import RunInputs, RunPorts, RunResult, run_steps
+from tondo.training.run import RunPorts, RunResult, run_steps
+from tondo.training.run_inputs import RunInputs
 
 
 def registered_result(

@@ -24,8 +24,9 @@ from tondo.training.package import MatrixColumn, matrix_columns
 from tondo.training.package.answer import SCALAR_KINDS, Answer
 from tondo.training.package.columns import LIST_DTYPES, NUMERIC_DTYPES, STRING_DTYPE, output_types
 from tondo.training.package.devices import CPU, GPU
+from tondo.training.trainers.local import local_trainer
 from tondo.training.trainers.port import FittedModel, Trainer
-from tondo.training.trainers.resumable import ResumableTrainer, local_trainer
+from tondo.training.trainers.resumable import ResumableTrainer
 
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset

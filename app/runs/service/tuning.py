@@ -20,7 +20,8 @@ from tondo.features.system.ray_internals import start_private_ray
 from tondo.training.canvas import CanvasModel, Resources
 from tondo.training.definition.parameters import check_parameters
 from tondo.training.definition.task_options import task_options
-from tondo.training.run import RunExecutor, RunInputs, RunPorts
+from tondo.training.run import RunExecutor, RunPorts
+from tondo.training.run_inputs import RunInputs
 from tondo.training.tuning.search import SearchPlan, check_plan
 from tondo.training.tuning.space import boundary_settings, read_space
 

@@ -12,21 +12,10 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.errors import DefinitionError, ValueStateError
-from tondo.features.language.columns import (
-    Array,
-    Result,
-)
-from tondo.features.language.functions.building import (
-    call,
-    nodes,
-    require_choice,
-    require_int,
-)
-from tondo.features.language.functions.registry import (
-    Overload,
-    Unit,
-    define,
-)
+from tondo.features.language.columns import Array, Result
+from tondo.features.language.functions.building import call, nodes, require_choice, require_int
+from tondo.features.language.functions.registry import Overload, Unit, define
+from tondo.features.language.internal_names import describe_name
 from tondo.features.values.dtypes import DType, dtype_of, element_dtype
 from tondo.features.values.integers import check_int64
 from tondo.features.values.timestamps import from_epoch_micros, to_epoch_micros
@@ -99,8 +88,6 @@ def _to_strings(values: Array) -> pa.Array:
 
 def describe_input(node: Expr) -> str:
     """Describes the value that a call failed on, such as ``a value from 'price'``."""
-    from tondo.features.language.composition import describe_name
-
     names = " or ".join(dict.fromkeys(map(describe_name, node.names())))
     return f"a value from {names}" if names else "a value"
 

@@ -8,11 +8,12 @@ from typing import TypeVar, cast
 
 from tondo.features.findings import Finding
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.composition import flatten, is_internal, public_name, unflatten
+from tondo.features.language.composition import flatten, unflatten
 from tondo.features.language.derivation import error_context, feature_references
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
 from tondo.features.language.functions.casts import CAST_OPS, scalar_target
 from tondo.features.language.functions.registry import Unit, unit_of
+from tondo.features.language.internal_names import is_internal, public_name
 from tondo.features.language.python_calls import spec_of
 from tondo.features.language.units.aggregated import aggregated_quantity, product_quantity
 from tondo.features.language.units.dates import check_dates

@@ -17,8 +17,8 @@ from tondo.features.durations import (
 )
 from tondo.features.errors import DefinitionError
 from tondo.features.findings import Finding
-from tondo.features.language.composition import describe_name
 from tondo.features.language.expressions import Col, DurationLit, Expr, Lit
+from tondo.features.language.internal_names import describe_name
 from tondo.features.language.units.names import format_unit_call, unit_in_name
 from tondo.features.language.units.quantities import Kind, has_microsecond_suffix
 from tondo.features.language.units.terms import Term, constant_value

@@ -14,10 +14,10 @@ from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, is_
 from tondo.features.findings import Finding
 from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.composition import describe_name, is_internal
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Ref
 from tondo.features.language.functions.casts import CAST_OPS, scalar_target
 from tondo.features.language.functions.registry import Unit, unit_of
+from tondo.features.language.internal_names import describe_name, is_internal
 from tondo.features.language.units.findings import looks_like_microseconds
 from tondo.features.language.units.names import (
     format_unit_call,

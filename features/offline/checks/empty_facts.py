@@ -16,7 +16,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.findings import Finding
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.composition import public_name
+from tondo.features.language.internal_names import public_name
 from tondo.features.language.previous import uses_previous
 from tondo.features.language.python_calls import calls_python
 from tondo.features.offline.loading.known_rows import LoadReader, Mask

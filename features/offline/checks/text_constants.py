@@ -17,8 +17,8 @@ from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import Feature, FeatureView
 from tondo.features.findings import Finding
-from tondo.features.language.composition import is_internal, public_name
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
+from tondo.features.language.internal_names import is_internal, public_name
 from tondo.features.language.python_calls import calls_python
 from tondo.features.offline.checks.constant_search import ConstantSearch, run_searches
 from tondo.features.offline.checks.empty_features import read_result_batches

@@ -29,10 +29,10 @@ from tondo.features.offline.lake import Condition, Lake, filter_rows, with_manif
 from tondo.features.offline.tables.added_rows import AddedRows, NotAppendOnly, snapshot_rows
 from tondo.features.offline.tables.changes import Changes, UnknownChanges
 from tondo.features.offline.tables.lake_events import LakeEvents
-from tondo.features.online.entity_histories import changed_histories, concat_if_few
 from tondo.features.online.function_use import event_functions
 from tondo.features.online.loading.cell_errors import CellErrors
 from tondo.features.online.loading.cell_tasks import compute_cells_with_spill
+from tondo.features.online.loading.entity_histories import changed_histories, concat_if_few
 from tondo.features.online.loading.full_load import event_columns
 from tondo.features.online.loading.new_events import NewEvents
 from tondo.features.online.loading.table_progress import (

@@ -44,7 +44,6 @@ from tondo.features.offline.shuffle.exchange import (
     read_partition,
     write_partitioned,
 )
-from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.features.online.position_join.event_buckets import (
     Backfills,
     EventBuckets,
@@ -53,8 +52,8 @@ from tondo.features.online.position_join.event_buckets import (
     partition_events,
 )
 from tondo.features.online.position_join.kernel import PositionKernel
-from tondo.features.online.position_join.positions import Positions
 from tondo.features.online.recomputing.boundaries import Boundaries
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN, Positions
 from tondo.features.online.recomputing.rejoined import rejoin_events
 from tondo.features.online.recomputing.served_events import NEVER
 from tondo.features.reading.piece import row_ranges

@@ -25,9 +25,9 @@ from tondo.features.definitions.plan import ViewPlan
 from tondo.features.language.previous import uses_previous
 from tondo.features.offline.lake import OFFSET_COLUMN
 from tondo.features.online.log_cut import events_for_cut
-from tondo.features.online.position_join.positions import AT_REQUEST_TIME, UNAVAILABLE, Positions
 from tondo.features.online.position_join.visibility import split_into_chains
 from tondo.features.online.recomputing.backfills import Backfill
+from tondo.features.online.recomputing.positions import AT_REQUEST_TIME, UNAVAILABLE, Positions
 from tondo.features.online.recomputing.rejoined import RejoinFunction
 from tondo.features.values.dtypes import to_arrow
 

@@ -25,7 +25,7 @@ from tondo.features.batch.queries import (
 )
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
-from tondo.features.online.position_join.positions import Positions
+from tondo.features.online.recomputing.positions import Positions
 from tondo.features.online.recomputing.served_events import NEVER
 
 

@@ -18,7 +18,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.offline.joining.join_work import assign_id_buckets
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
 from tondo.features.offline.shuffle.spill import SPILL_BUCKETS, SpillBuffer
-from tondo.features.online.position_join.positions import Positions
+from tondo.features.online.recomputing.positions import Positions
 from tondo.features.online.served import Position
 
 ChunkReader: TypeAlias = Callable[[Sequence[str]], Iterable[pa.Table]]

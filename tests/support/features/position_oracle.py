@@ -9,11 +9,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.entity_keys import event_keys, lookup_keys
-from tondo.features.algebra.view import (
-    late_event_mask,
-    to_micros_array,
-    well_formed_mask,
-)
+from tondo.features.algebra.view import late_event_mask, to_micros_array, well_formed_mask
 from tondo.features.batch.join import (
     assemble_output_table,
     key_table,
@@ -26,13 +22,12 @@ from tondo.features.batch.previous_events import with_previous
 from tondo.features.batch.queries import Ints, Mask, entity_codes, to_int64_array
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, lookup_rounds
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
-from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows, _skip_rejoin
+from tondo.features.online.consistency import LoggedRows, _skip_rejoin
 from tondo.features.online.log_cut import events_for_cut
 from tondo.features.online.recomputing.backfills import Backfill
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.features.online.recomputing.rejoined import RejoinFunction
-from tondo.features.online.recomputing.served_events import (
-    NEVER,
-)
+from tondo.features.online.recomputing.served_events import NEVER
 from tondo.features.online.served import Position
 
 _MIN_TIME = -(1 << 62)

@@ -14,7 +14,8 @@ from tondo.training.gallery import MemoryGallery
 from tondo.training.package import Package
 from tondo.training.progress import Progress
 from tondo.training.provenance import CodeState
-from tondo.training.run import RunInputs, RunPorts, RunResult, run_model
+from tondo.training.run import RunPorts, RunResult, run_model
+from tondo.training.run_inputs import RunInputs
 from tondo.training.trainers.xgboost import LocalTrainer
 
 CODE = CodeState("c" * 64, "abc", dirty=False)

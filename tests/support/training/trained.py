@@ -15,7 +15,8 @@ from tondo.training.gallery import MemoryGallery
 from tondo.training.package import Package
 from tondo.training.package.validation import compare_samples
 from tondo.training.provenance import CodeState
-from tondo.training.run import RunInputs, RunPorts, RunResult, run_model
+from tondo.training.run import RunPorts, RunResult, run_model
+from tondo.training.run_inputs import RunInputs
 from tondo.training.trainers.port import Trainer
 from tondo.training.trainers.xgboost import LocalTrainer
 

@@ -34,11 +34,11 @@ from tondo.training.rows.spine import build_spine
 from tondo.training.scoring.custom_metrics import MetricFailed
 from tondo.training.scoring.metrics import Outcomes, measure
 from tondo.training.steps import RunContext
+from tondo.training.trainers.local import local_trainer
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.resumable import (
     Checkpoint,
     best_round,
-    local_trainer,
     read_checkpoint,
     write_checkpoint,
 )

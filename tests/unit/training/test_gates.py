@@ -37,7 +37,8 @@ from tondo.training.gates.learned_rows import SeenRows, load_seen_rows
 from tondo.training.gates.promotion import Hold, Promote, decide
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.provenance import CodeState
-from tondo.training.run import RunInputs, RunPorts, RunResult, run_model
+from tondo.training.run import RunPorts, RunResult, run_model
+from tondo.training.run_inputs import RunInputs
 from tondo.training.scoring import scores
 from tondo.training.scoring.jackknife import Predictions
 from tondo.training.scoring.metrics import Outcomes, compute_metrics, standard_metrics

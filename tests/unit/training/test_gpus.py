@@ -37,7 +37,7 @@ from tondo.training.package.devices import GpuRefused
 from tondo.training.progress import ignore_progress
 from tondo.training.stepping import Stepper
 from tondo.training.trainers.lightgbm import try_parameters
-from tondo.training.trainers.resumable import local_trainer
+from tondo.training.trainers.local import local_trainer
 from tondo.training.trainers.sklearn import fit_sklearn
 
 ONE_GPU = Resources(gpus=1)

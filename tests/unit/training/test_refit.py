@@ -18,7 +18,7 @@ from tondo.training import Gates, RandomSplit, Spine, steps
 from tondo.training.dataset import Split, TrainingFrame, read_rows, write_split
 from tondo.training.gates.promotion import Hold
 from tondo.training.rows.training_rows import concat_splits
-from tondo.training.trainers.resumable import local_trainer
+from tondo.training.trainers.local import local_trainer
 
 ROWS = 1_000
 AGE = np.arange(ROWS)[::-1]

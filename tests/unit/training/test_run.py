@@ -24,7 +24,8 @@ from tondo.training.gates.promotion import Hold, Promote
 from tondo.training.package import load_package
 from tondo.training.progress import ProgressReporter
 from tondo.training.provenance import CodeState, code_state
-from tondo.training.run import RunInputs, RunResult, run_model
+from tondo.training.run import RunResult, run_model
+from tondo.training.run_inputs import RunInputs
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.xgboost import LocalTrainer

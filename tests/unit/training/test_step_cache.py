@@ -31,7 +31,8 @@ from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import Dataset, TrainingFrame
 from tondo.training.gallery import MemoryGallery
 from tondo.training.provenance import CodeState
-from tondo.training.run import RunInputs, RunPorts, RunResult, run_model, run_steps
+from tondo.training.run import RunPorts, RunResult, run_model, run_steps
+from tondo.training.run_inputs import RunInputs
 from tondo.training.stepping import CacheContext, Stepper
 from tondo.training.steps import RunContext, prepare
 from tondo.training.trainers.xgboost import LocalTrainer

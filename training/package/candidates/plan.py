@@ -16,7 +16,7 @@ from tondo.features.definitions.views import FeatureView, RequestView
 from tondo.features.language.expressions import Expr, Ref
 from tondo.features.online.view_ids import index_id
 from tondo.features.values.dtypes import DType
-from tondo.training.package.towers import narrow_plan
+from tondo.training.package.plan_pruning import narrow_plan
 
 EXCLUDE_COUNT = "tondo_exclude__count"
 """The column of ``offline_query_plan`` that is null if a list in ``exclude`` is an error."""

@@ -6,7 +6,7 @@ from typing import Any
 
 from tondo.training.definition.gpus import STEP_HAS_GPU
 from tondo.training.package.devices import CPU, training_refusal
-from tondo.training.trainers.resumable import local_trainer
+from tondo.training.trainers.local import local_trainer
 
 _BOOSTING_LIBRARIES = ("xgboost", "lightgbm")
 

@@ -18,10 +18,7 @@ from tondo.app.runs.service.backtesting.files import PREDICTIONS_FILE, work_fold
 from tondo.app.runs.service.backtesting.rows import BacktestRowSource
 from tondo.app.runs.service.request import BacktestOptions
 from tondo.app.runs.service.run import Run
-from tondo.app.runs.service.run_sharing import (
-    has_custom_steps,
-    share_project,
-)
+from tondo.app.runs.service.run_sharing import has_custom_steps, share_project
 from tondo.app.runs.service.spine_origins import spine_origins
 from tondo.app.runs.service.trainers import create_trainer
 from tondo.app.user_code.service.storing import store_plan_functions
@@ -44,7 +41,8 @@ from tondo.training.dataset import TrainingFrame
 from tondo.training.definition.spine_checks import row_source
 from tondo.training.gallery import MemoryGallery
 from tondo.training.progress import Progress
-from tondo.training.run import RunInputs, RunPorts, create_context
+from tondo.training.run import RunPorts, create_context
+from tondo.training.run_inputs import RunInputs
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import LazyTrainer
 

@@ -51,7 +51,8 @@ from tondo.training.language.tokens import ChatTokenizer, Example, Messages, wri
 from tondo.training.progress import Progress
 from tondo.training.provenance import library_versions
 from tondo.training.rows.spine import LABEL
-from tondo.training.run import Evidence, RunInputs
+from tondo.training.run import Evidence
+from tondo.training.run_inputs import RunInputs
 from tondo.training.trainers.port import FittedModel, TrainingJob
 
 _MAX_VALIDATION_ROWS = 500

@@ -28,7 +28,8 @@ from tondo.features.system.shared_files import FileShare, SharedFiles, open_shar
 from tondo.training.caching.cache import StepCache
 from tondo.training.canvas import CanvasModel
 from tondo.training.progress import Progress
-from tondo.training.run import Result, RunInputs, RunPorts, RunWork
+from tondo.training.run import Result, RunPorts, RunWork
+from tondo.training.run_inputs import RunInputs
 from tondo.training.trainers.port import FittedModel
 from tondo.training.trainers.shared_job import SharedJob
 

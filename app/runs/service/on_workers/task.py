@@ -32,7 +32,8 @@ from tondo.training.canvas import CanvasModel
 from tondo.training.gallery import MemoryGallery
 from tondo.training.package import load_package
 from tondo.training.progress import ProgressReporter
-from tondo.training.run import Result, RunInputs, RunPorts, RunWork
+from tondo.training.run import Result, RunPorts, RunWork
+from tondo.training.run_inputs import RunInputs
 from tondo.training.trainers.port import FittedModel, LazyTrainer, Trainer, TrainingJob
 from tondo.training.trainers.shared_job import share_job
 

@@ -19,8 +19,7 @@ from tondo.app.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import open_platform
 from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.mistakes.units import bare_number_warnings
-from tondo.features.definitions.serial import to_data
-from tondo.features.language.zones import uses_zones
+from tondo.features.definitions.serial import to_data, uses_zones
 from tondo.features.offline.checks.empty_features import expired_features
 
 SCHEMA = {"shop": str, "a": float, "b": float, "paid": bool, "at": "time"}

@@ -12,7 +12,7 @@ import tondo
 from tondo.app.deployments.service.examples import build_example_request
 from tondo.app.errors import TondoError
 from tondo.app.monitoring.service.outcomes import REQUEST_ID_COLUMN, join_outcomes, load_live_model
-from tondo.features.online.consistency import REQUEST_TIME_COLUMN
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.training.package import load_package
 
 pytestmark = [pytest.mark.thorough, pytest.mark.filterwarnings("ignore::UserWarning")]

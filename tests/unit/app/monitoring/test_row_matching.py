@@ -16,7 +16,7 @@ from tondo.app.monitoring.service.row_matching import (
     MatchRule,
     match_rows,
 )
-from tondo.features.online.consistency import REQUEST_TIME_COLUMN
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 
 
 @pytest.mark.parametrize("takes_latest", [False, True])

@@ -10,8 +10,7 @@ import pytest
 
 import tondo.features as f
 from tests.support.features.functions import ERROR, evaluate
-from tondo.features.definitions.serial import to_data
-from tondo.features.language.zones import uses_zones
+from tondo.features.definitions.serial import to_data, uses_zones
 from tondo.features.values.timestamps import to_epoch_micros
 
 T, S = f.col("t"), f.col("s")

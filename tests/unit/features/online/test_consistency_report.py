@@ -26,12 +26,8 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
-from tondo.features.online.consistency import (
-    REQUEST_TIME_COLUMN,
-    ConsistencyReport,
-    LoggedRows,
-    check_consistency,
-)
+from tondo.features.online.consistency import ConsistencyReport, LoggedRows, check_consistency
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.features.online.served import NOWHERE, Position
 
 SCHEMA = {"k": str, "x": float, "id": str, "at": "time", "known": "time"}

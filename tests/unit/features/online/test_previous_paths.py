@@ -20,8 +20,7 @@ from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.join import join_local
 from tondo.features.offline.joining import staged_join
 from tondo.features.offline.lake import source_table_spec
-from tondo.features.online import entity_histories
-from tondo.features.online.loading import event_shuffle, tail_cells
+from tondo.features.online.loading import entity_histories, event_shuffle, tail_cells
 from tondo.features.values.dtypes import to_arrow
 
 SOURCE = f.Source("s", table="lake.s", event_time="at", schema={"k": str, "x": int, "at": "time"})

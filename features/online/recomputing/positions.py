@@ -12,6 +12,8 @@ import pyarrow as pa
 from tondo.features.batch.queries import Ints, Mask, to_int64_array
 from tondo.features.online.served import Position
 
+REQUEST_TIME_COLUMN = "__at"
+
 UNAVAILABLE = 0
 """In place of a version: the store had no values, so all features are errors."""
 AT_REQUEST_TIME = -1
