@@ -36,7 +36,7 @@ def value(feature: Any) -> Any:
     """The feature for one payment, 100 days ago and 10 days late; the same once it is stored."""
     defined = view(x=feature)
     assert stored(defined) == defined
-    return stored(defined).test([ROW], NOW)["x"]
+    return f.FeatureView.test(stored(defined), [ROW], NOW)["x"]
 
 
 RIGHT_WITH_A_WARNING = [

@@ -41,7 +41,7 @@ def test_composed_feature_has_its_value_after_being_stored(feature, expected):
     original = view(composed=feature)
     stored = from_data(to_data(original))
     assert (stored, stored.fingerprint) == (original, original.fingerprint)
-    assert stored.test(ROWS, NOW) == {"composed": expected}
+    assert f.FeatureView.test(stored, ROWS, NOW) == {"composed": expected}
     assert [*stored.dtypes()] == ["composed"]
 
 

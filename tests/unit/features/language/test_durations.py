@@ -140,7 +140,7 @@ def test_generated_expressions_equal_timedelta_arithmetic() -> None:
 
     cases = {f"x{n}": length(3) for n in range(300)}
     features = {name: f.last((LATE + expr) / hours(1)) for name, (expr, _) in cases.items()}
-    values = stored(view(**features)).test([ROW], NOW)
+    values = f.FeatureView.test(stored(view(**features)), [ROW], NOW)
     for name, (_, expected) in cases.items():
         assert values[name] == pytest.approx((timedelta(10) + expected) / timedelta(hours=1))
 

@@ -33,7 +33,9 @@ def test_fields_and_constants_survive_serialization():
     original = view(
         **parts(TEXT), city=parts(TEXT, separator=",").head, more=parts(TEXT).length + 1
     )
-    assert from_data(to_data(original)).test({"text": "New York, NY", "n": 0}, AT) == {
+    assert f.RequestView.test(
+        from_data(to_data(original)), {"text": "New York, NY", "n": 0}, AT
+    ) == {
         "head": "New",
         "length": 12,
         "city": "New York",

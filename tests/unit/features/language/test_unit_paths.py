@@ -45,9 +45,8 @@ STEPS: tuple[Callable[[Any], Any], ...] = (
 def inside(view: f.FeatureView, values: dict[str, Any], build: Any) -> Any:
     """Through references within the view."""
     features = {**view.features, "x": build(ref("a"), ref("b"))}
-    return stored(f.FeatureView("v", entity=ENTITY, source=SOURCE, features=features)).test(
-        [values["row"]], NOW
-    )["x"]
+    loaded = stored(f.FeatureView("v", entity=ENTITY, source=SOURCE, features=features))
+    return f.FeatureView.test(loaded, [values["row"]], NOW)["x"]
 
 
 def joined_view(view: f.FeatureView, build: Any) -> f.FeatureView:
@@ -63,7 +62,7 @@ def joined_view(view: f.FeatureView, build: Any) -> f.FeatureView:
 def joined(view: f.FeatureView, values: dict[str, Any], build: Any) -> Any:
     """Through ``Source(joins=)``, under a role."""
     row = {"k": "a", "at": AT, "r__a": values["a"], "r__b": values["b"]}
-    return joined_view(view, build).test([row], NOW)["x"]
+    return f.FeatureView.test(joined_view(view, build), [row], NOW)["x"]
 
 
 def requested(view: f.FeatureView, values: dict[str, Any], build: Any) -> Any:

@@ -119,7 +119,9 @@ def test_stored_view_keeps_its_zone() -> None:
     }
     view = f.FeatureView("v", entity=f.Entity("k", key="k"), source=source, features=features)
     sunday = datetime(2026, 3, 1, 18, tzinfo=UTC)
-    values = from_data(to_data(view)).test([{"k": "a", "t": sunday}], sunday + timedelta(hours=1))
+    values = f.FeatureView.test(
+        from_data(to_data(view)), [{"k": "a", "t": sunday}], sunday + timedelta(hours=1)
+    )
     assert values == {"at_night": 1, "weekday": 0}
 
 
