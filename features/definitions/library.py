@@ -79,7 +79,8 @@ class Library:
                 )
 
     def _check_view_name_clash(self, definition: Definition) -> None:
-        other_kind = {FeatureView: RequestView, RequestView: FeatureView}.get(kind_of(definition))
+        other_kinds: dict[type, type] = {FeatureView: RequestView, RequestView: FeatureView}
+        other_kind = other_kinds.get(kind_of(definition))
         if other_kind is not None and (other_kind, definition.name) in self._definitions:
             raise DefinitionError(
                 f"{definition.name!r} is both a feature view and a request view",
