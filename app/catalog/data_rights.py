@@ -23,7 +23,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.visibility import Visibility
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
-from tondo.features.definitions.views import FeatureView, RequestView, joined_views
+from tondo.features.definitions.views import FeatureView, RequestView, joined_views, kind_of
 from tondo.features.values.naming import declared_table
 from tondo.serving.prediction_logs.buffer import base_table_name, table_name
 
@@ -289,7 +289,7 @@ def _is_version(view: FeatureView | RequestView, applied: object) -> bool:
             return False
         if applied.source.is_open:  # its fingerprint depends on the table's column types
             applied = replace(applied, source=view.source)
-    return isinstance(applied, type(view)) and applied.fingerprint == view.fingerprint
+    return isinstance(applied, kind_of(view)) and applied.fingerprint == view.fingerprint
 
 
 def _location(source: Source) -> tuple[str, str]:

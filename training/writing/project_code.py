@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from tondo.features.definitions.derivations import RayData
-from tondo.features.definitions.views import Definition
+from tondo.features.definitions.views import Definition, kind_of
 from tondo.features.errors import DefinitionError
 from tondo.features.language.derivation import error_context
 from tondo.features.language.expressions import Call
@@ -110,7 +110,7 @@ class ProjectCode:
     def _define(self, statement: Statement) -> str:
         """Returns a definition's variable, after writing it and its dependencies."""
         definition: Definition = statement.value
-        key, user = (type(definition), definition.name), self._users[-1]
+        key, user = (kind_of(definition), definition.name), self._users[-1]
         if key not in self._variables:
             self._users.append(describe(definition))
             call = self._writer.construct(definition, **statement.arguments)
