@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import TypeVar
+from typing import TypeVar, cast
 
 from tondo.app.catalog.resources import DEFINITIONS, Resource, resource_from_definition
 from tondo.app.errors import Conflict
@@ -19,6 +19,7 @@ from tondo.features.definitions.views import (
     ServiceMember,
     ViewRole,
     joined_views,
+    kind_of,
 )
 
 Part = TypeVar("Part", Entity, Source, FeatureView, RequestView)
@@ -133,10 +134,10 @@ def _refresh_nested(
     def refresh(part: Part) -> Part:
         address = f"{type(part).__name__}/{part.name}"
         latest_definition = definitions_by_address.get(address)
-        if not isinstance(latest_definition, type(part)):
+        if not isinstance(latest_definition, kind_of(part)):
             message = f"{definition.name} depends on {address}, which no longer exists"
             raise Conflict(message, f"Restore it first: tondo undo {address}")
-        return latest_definition
+        return cast("Part", latest_definition)
 
     def refresh_member(member: ServiceMember) -> ServiceMember:
         if isinstance(member, ViewRole):

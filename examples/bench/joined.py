@@ -29,7 +29,8 @@ from tondo.examples.bench.report import (
 )
 from tondo.examples.bench.stream import EVENTS_PER_S, BenchWorker, JoinedSourceData
 from tondo.examples.bench.synthetic_payments import SEED, SOURCE, VIEW, PaymentGenerator
-from tondo.features import Entity, FeatureView, Library, Source, col, last, resolve
+from tondo.features import Entity, Library, Source, col, last, resolve
+from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_local

@@ -16,7 +16,7 @@ from tondo.examples.bench.growth.orders import (
     append_year,
 )
 from tondo.examples.bench.report import Json
-from tondo.features import FeatureView
+from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import source_table_spec
