@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -16,9 +17,12 @@ from tondo.app.user_code.service.models import is_stored_code
 from tondo.features.definitions.fingerprint import input_options
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.user_code import code_digests
 from tondo.features.findings import Finding
 from tondo.features.lineage.output_changes import changed_outputs, service_meaning
 from tondo.features.system.project_folders import DEFINITIONS_FILE
+from tondo.features.user_code.locations import captured_bundle
 from tondo.training.canvas import CanvasModel
 from tondo.training.package.file_columns import join_names
 from tondo.training.provenance import CodeState
@@ -121,10 +125,12 @@ def _feature_edits(platform: Platform, model: CanvasModel, file: Path) -> Projec
     applied, folder = platform.library(), find_project_dir(file)
     if not (folder / DEFINITIONS_FILE).exists():
         return ProjectEdits()
+    # An upload lacks large and Git-ignored files, and runs with this machine's libraries.
+    is_upload = folder.resolve().is_relative_to(platform.home.training.resolve())
     try:
         edited = preview_library(platform, folder, with_dependencies=True)
     except TondoError as error:
-        return ProjectEdits(problem=error.what)
+        return ProjectEdits() if is_upload else ProjectEdits(problem=error.what)
     options = {
         s.name: input_options(s) for s in applied.sources() if s.table in model.spine.tables()
     }
@@ -143,10 +149,28 @@ def _feature_edits(platform: Platform, model: CanvasModel, file: Path) -> Projec
         new = resolve(edited, model.service)
     except TondoError:  # a table has yet to be loaded or derived
         return ProjectEdits(None, whole, sources)
+    has_other_functions = is_upload and code_digests(new) != code_digests(old)
+    if has_other_functions:
+        new = _with_applied_functions(platform, new, old)
     columns = changed_outputs(old, new) | changed_outputs(new, old)
     refs = tuple(dict.fromkeys(o.ref for o in (*new.outputs, *old.outputs) if o.column in columns))
-    if not refs and service_meaning(applied, model.service) == service_meaning(
-        edited, model.service
+    if not refs and (
+        has_other_functions
+        or service_meaning(applied, model.service) == service_meaning(edited, model.service)
     ):
         return ProjectEdits(sources=sources)
     return ProjectEdits(new, refs or whole, sources)
+
+
+def _with_applied_functions(platform: Platform, new: ServicePlan, old: ServicePlan) -> ServicePlan:
+    """Replaces each function of a plan by the applied one that has the same source code."""
+    text = json.dumps(to_data(new))
+    listings = [*filter(None, map(platform.code_store().listing, sorted(code_digests(old))))]
+    for bundle in filter(None, map(captured_bundle, code_digests(new) - code_digests(old))):
+        for applied in listings:
+            if all(
+                bundle.manifest[key] == applied.manifest[key] for key in ("entry", "load", "code")
+            ):
+                text = text.replace(bundle.digest, applied.digest)
+    plan: ServicePlan = from_data(json.loads(text))
+    return plan
