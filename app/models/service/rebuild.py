@@ -41,8 +41,8 @@ from tondo.training.candidates.resolution import ranker_plan
 from tondo.training.canvas import CanvasModel
 from tondo.training.compression.distillation import SERVED_ROWS_KEY, STUDENT_OF_KEY, build_student
 from tondo.training.dataset import TrainingFrame
+from tondo.training.earlier_packages import with_legacy_baseline, without_rounding_check
 from tondo.training.gallery import MemoryGallery, ModelVersion
-from tondo.training.legacy_baseline import with_legacy_baseline
 from tondo.training.package import Package, load_package
 from tondo.training.package.candidates.writing import add_candidates
 from tondo.training.package.own_code.archive import read_metadata
@@ -291,7 +291,9 @@ def rebuild(platform: Platform, version: ModelVersion, advance: ProgressCallback
                 package = refit_on_all_rows(stepper).package
         if run.model.candidates:
             package = _restore_candidates(platform, version, run, package)
-        elif package.digest != version.digest:
+        if package.digest != version.digest:
+            package = without_rounding_check(package)
+        if package.digest != version.digest and not run.model.candidates:
             package = with_legacy_baseline(package, stepper.outputs["prepare"].value)
         if package.digest != version.digest:
             raise _digest_mismatch_error(platform, version, package)

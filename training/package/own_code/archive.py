@@ -29,12 +29,14 @@ def write_archive(metadata: Mapping[str, Any], files: Mapping[str, Path]) -> byt
 
 
 def with_metadata(archive: bytes, **entries: Any) -> bytes:
-    """Returns a copy of the archive with additional metadata entries."""
+    """Returns a copy of the archive with additional metadata entries. ``...`` removes one."""
     content = BytesIO()
     with ZipFile(BytesIO(archive)) as source, ZipFile(content, "w") as target:
         for name in source.namelist():
             data = source.read(name)
-            data = orjson.dumps(orjson.loads(data) | entries) if name == METADATA_FILE else data
+            if name == METADATA_FILE:
+                metadata = orjson.loads(data) | entries
+                data = orjson.dumps({k: value for k, value in metadata.items() if value is not ...})
             target.writestr(ZipInfo(name), data)
     return content.getvalue()
 

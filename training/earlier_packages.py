@@ -1,7 +1,4 @@
-"""Writes a package's baseline in the legacy format, from before baselines had limits.
-
-The baseline is part of the package digest, so rebuilding an old version requires this format.
-"""
+"""Rewrites a package as earlier releases wrote it, so that a rebuild has their digest."""
 
 from __future__ import annotations
 
@@ -19,11 +16,22 @@ from tondo.training.package.digest import tree_digest
 from tondo.training.package.map_inputs import (
     with_maps_as_lists,
 )
+from tondo.training.package.own_code.archive import with_metadata
 from tondo.training.package.package import BASELINE_FILE
+from tondo.training.package.runtimes import FILES
+
+
+def without_rounding_check(package: Package) -> Package:
+    """Rewrites a custom model as it was before it refused integers that it would round."""
+    if package.manifest.framework != "python":
+        return package
+    archive = package.path / FILES["python"]
+    archive.write_bytes(with_metadata(archive.read_bytes(), refuses_rounding=...))
+    return _reload_package(package.path)
 
 
 def with_legacy_baseline(package: Package, dataset: Dataset) -> Package:
-    """Rewrites a new package's baselines in the legacy format and reloads the package."""
+    """Rewrites a new package's baselines as they were before they had limits."""
     parts = [_reload_package(package.path / part) for part in package.parts]
     for member in (package, *parts):
         (member.path / BASELINE_FILE).write_bytes(orjson.dumps(_build_baseline(member, dataset)))
