@@ -21,7 +21,6 @@ from pydantic import BaseModel
 
 from tondo.app.access.roles import Identity, Role, caller
 from tondo.app.catalog.names import STORED
-from tondo.app.errors import Conflict
 from tondo.app.installation.audit_log.record import current_operation_id
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.files import write_error, write_progress, write_result
@@ -111,10 +110,6 @@ def main(folder: Path) -> int:
 def _run_request(
     folder: Path, module: str, operation: str, arguments: dict[str, Any], who: Mapping[str, Any]
 ) -> Any:
-    if not module.startswith("tondo."):  # earlier releases sent unqualified module names
-        raise Conflict(
-            "the platform is still running an earlier release of Tondo", "Run: tondo restart"
-        )
     target_operation: AnyOperation = getattr(import_module(module), operation)
     roles = {name: Role(role) for name, role in who["roles"].items()}
     identity = Identity(who["name"], roles, who["project"])

@@ -41,6 +41,13 @@ def command_tree() -> Any:
     return typer.main.get_command(app)
 
 
+def file_format_options() -> list[str]:
+    """The keywords that describe how a file is written."""
+    from tondo.app.operations.requests import Written
+
+    return [*Written.model_fields]
+
+
 def remote_class() -> type[Any]:
     """The class of what ``tondo.connect()`` returns."""
     from tondo.app.client.store import Store

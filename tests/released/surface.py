@@ -154,20 +154,17 @@ def _parameters(function: Any) -> list[str]:
         if parameter.kind >= parameter.KEYWORD_ONLY and "*" not in names:
             names.append("*")
         if parameter.kind is parameter.VAR_KEYWORD:
-            names += _keywords(function, parameter)
+            names += _keywords(parameter)
         else:
             names.append(_optional(parameter.name, parameter.default is parameter.empty))
     return names
 
 
-def _keywords(function: Any, parameter: inspect.Parameter) -> list[str]:
-    """The keys of ``**options: Unpack[Options]``."""
-    match = re.fullmatch(r"Unpack\[(\w+)]", str(parameter.annotation))
-    if match is None:
-        return ["**kwargs?"]
-    options = inspect.unwrap(function).__globals__[match[1]]
-    assert typing.is_typeddict(options)
-    return [f"{key}?" for key in options.__annotations__]
+def _keywords(parameter: inspect.Parameter) -> list[str]:
+    """The file format's options for ``**written``, or else any."""
+    if parameter.name == "written":
+        return [f"{name}?" for name in internals.file_format_options()]
+    return ["**kwargs?"]
 
 
 def _control_api() -> Iterator[tuple[str, list[str]]]:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client
-from tondo.app.errors import DamagedData, NotFound, usage
+from tondo.app.errors import DamagedData, usage
 from tondo.app.terminal.output import Columns, Output, OutputOption, echo, show_list
 from tondo.app.terminal.text import format_count, format_short_time
 
@@ -46,10 +45,10 @@ def changes(
     }
     show_list(rows, columns, output, none=f"No matching {'reads' if reads else 'changes'}.")
     if output is Output.table and not (reads or any(options.values())):
-        with suppress(NotFound):  # a platform of an earlier release
-            if readers := {row["actor"] for row in client.audit_reads(since="1d")}:
-                count = format_count(len(readers), "caller")
-                echo(f"\n{count} read data in the last day. Run: tondo audit --reads --since 1d")
+        readers = {row["actor"] for row in client.audit_reads(since="1d")}
+        if readers:
+            count = format_count(len(readers), "caller")
+            echo(f"\n{count} read data in the last day. Run: tondo audit --reads --since 1d")
 
 
 def format_action(row: AuditLogEntry) -> str:

@@ -166,9 +166,6 @@ def save_run_request(folder: Path, request: RunRequest) -> None:
     data = asdict(request)
     if identity := caller.get():
         data["reader_of"] = None if ALL_PROJECTS in identity.roles else sorted(identity.roles)
-    for name in ("backtest", "as_of", "draft", "applied", "reader_of", "check"):
-        if data[name] is None or data[name] is False:  # earlier releases reject the field
-            del data[name]
     write_json_atomically(folder / REQUEST_FILE, data)
 
 
@@ -177,9 +174,9 @@ def load_run_request(folder: Path) -> RunRequest:
     data = orjson.loads((folder / REQUEST_FILE).read_bytes())
     paths = {name: data[name] and Path(data[name]) for name in ("project", "file")}
     search = None if data["search"] is None else TuningOptions(**data["search"])
-    if "backtest" in data:
+    if data.get("backtest"):
         data["backtest"] = BacktestOptions(**data["backtest"])
-    if "check" in data:
+    if data.get("check"):
         data["check"] = CheckOptions(**data["check"])
     classes = tuple(data.get("classes", ()))
     return RunRequest(**{**data, **paths, "search": search, "classes": classes})
