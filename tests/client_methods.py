@@ -262,7 +262,7 @@ def stub_text() -> str:
         ]
     )
     ruff = [str(Path(sys.executable).with_name("ruff")), "--quiet"]
-    for command in (["check", "--fix-only", "--select", "I"], ["format"]):
+    for command in (["check", "--fix-only", "--select", "I,F401"], ["format"]):
         arguments = [*ruff, *command, "--stdin-filename", str(STUB_FILE)]
         text = subprocess.run(
             arguments, input=text, capture_output=True, text=True, check=True

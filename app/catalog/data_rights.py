@@ -289,7 +289,9 @@ def _is_version(view: FeatureView | RequestView, applied: object) -> bool:
             return False
         if applied.source.is_open:  # its fingerprint depends on the table's column types
             applied = replace(applied, source=view.source)
-    return isinstance(applied, kind_of(view)) and applied.fingerprint == view.fingerprint
+    if not isinstance(applied, FeatureView | RequestView):
+        return False
+    return kind_of(applied) is kind_of(view) and applied.fingerprint == view.fingerprint
 
 
 def _location(source: Source) -> tuple[str, str]:

@@ -15,13 +15,14 @@ import pyarrow as pa
 from tondo.app.projects.service.loading.paths import load_library
 from tondo.examples.bench.synthetic_payments import AGGREGATIONS, SEED, SOURCE, VIEW, amount
 from tondo.examples.demo.stage import PROJECT_DIR, SERVICE
-from tondo.features import Aggregation, FeatureService, Source, hours
+from tondo.features import Aggregation, FeatureService, hours
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.previous_events import with_previous
 from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, with_features
 from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.store import Cell, Head, OnlineStore, Version

@@ -14,10 +14,11 @@ from tondo.app.installation.compose import Platform
 from tondo.app.projects.service.applying import preview_library
 from tondo.app.runs.service.model_files import find_project_dir
 from tondo.app.user_code.service.models import is_stored_code
+from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.fingerprint import input_options
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.user_code import code_digests
 from tondo.features.findings import Finding
 from tondo.features.lineage.output_changes import changed_outputs, service_meaning
