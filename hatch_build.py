@@ -6,6 +6,7 @@ The repository's top-level packages become one package, ``tondo``.
 import ast
 import os
 import platform
+import runpy
 import shlex
 import subprocess
 import sys
@@ -27,6 +28,7 @@ _PLACES = {
 _VERSION_FILE = "app/version.txt"
 _NATIVE_SOURCE, _NATIVE_MODULE = "features/csrc/module.c", "features/native.abi3.so"
 _OLDEST_MACOS = "11.0"
+_exported_names = runpy.run_path(str(_ROOT / "features/system/lazy.py"))["exported_names"]
 
 
 class Layout(BuildHookInterface):  # type: ignore[type-arg]
@@ -97,3 +99,7 @@ def _imported_names(file: Path) -> Iterator[str]:
             yield node.module
             # Classes are left out, or a file system that ignores case would find their modules.
             yield from (f"{node.module}.{each.name}" for each in node.names if each.name.islower())
+            package = _ROOT.joinpath(*node.module.split(".")[1:], "__init__.py")
+            if package.is_file():
+                lazy = _exported_names(package.read_bytes(), node.module)
+                yield from (lazy[each.name] for each in node.names if each.name in lazy)

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
     from typing import Any
 
     from tondo.app.client.opening import Store, connect, open
-    from tondo.app.edge.service.embedded import LocalModel, load
-    from tondo.app.starter.client import init
+    from tondo.app.projects.starter import init
+    from tondo.app.serving.edge import LocalModel, load
 
 __version__: str
 __all__ = ["LocalModel", "Store", "__version__", "connect", "init", "load", "open"]
@@ -32,11 +32,11 @@ def __getattr__(name: str) -> Any:
 
         return current_version()
     if name in ("LocalModel", "load"):  # these must work without the platform's libraries
-        from tondo.app.edge.service import embedded
+        from tondo.app.serving import edge
 
-        return getattr(embedded, name)
+        return getattr(edge, name)
     if name == "init":
-        from tondo.app.starter.client import init
+        from tondo.app.projects.starter import init
 
         return init
     if name in __all__:

@@ -14,79 +14,79 @@ from tondo.app.version import current_version
 
 SECTIONS = {
     "Get started": {
-        "init": "app.starter.commands.init",
-        "deploy": "app.starter.commands.deploy",
+        "init": "app.projects.starter.commands.init",
+        "deploy": "app.projects.starter.commands.deploy",
         "demo": "examples.demo.command",
         "console": "app.api.console.commands",
     },
     "Apply a project": {
-        "plan": "app.projects.commands",
-        "diff": "app.projects.commands",
-        "apply": "app.projects.commands",
-        "undo": "app.projects.commands",
+        "plan": "app.projects.apply.commands",
+        "diff": "app.projects.apply.commands",
+        "apply": "app.projects.apply.commands",
+        "undo": "app.projects.apply.commands",
         "findings": "app.terminal.findings",
     },
     "Inspect resources": {
-        "get": "app.resources.commands",
-        "describe": "app.resources.commands",
-        "why": "app.resources.commands",
-        "wait": "app.resources.commands",
-        "delete": "app.resources.commands",
+        "get": "app.projects.resources.commands",
+        "describe": "app.projects.resources.commands",
+        "why": "app.projects.resources.commands",
+        "wait": "app.projects.resources.commands",
+        "delete": "app.projects.resources.commands",
     },
     "Work with data": {
-        "features": "app.data.commands.features:app",
-        "sets": "app.data.commands.retrieval:sets_app",
-        "lake": "app.data.commands.lake:app",
+        "features": "app.data.features.commands.features:app",
+        "sets": "app.data.features.commands.retrieval:sets_app",
+        "lake": "app.data.features.commands.lake:app",
     },
     "Train and register models": {
-        "train": "app.runs.commands.training",
-        "tune": "app.runs.commands.tuning",
-        "backtest": "app.backtests.commands",
-        "runs": "app.runs.commands.runs:app",
-        "models": "app.models.commands:app",
+        "train": "app.models.runs.commands.training",
+        "tune": "app.models.runs.commands.tuning",
+        "backtest": "app.models.backtests.commands",
+        "runs": "app.models.runs.commands.runs:app",
+        "models": "app.models.registry.commands:app",
         "mlflow": "app.api.tracking.commands:app",
     },
     "Serve models": {
-        "predict": "app.deployments.commands.predictions",
-        "explain": "app.deployments.commands.predictions",
-        "replay": "app.replay.commands",
-        "rollout": "app.deployments.commands.rollouts:app",
-        "experiment": "app.experiments.commands:app",
-        "serve": "app.edge.commands",
-        "followers": "app.followers.commands:app",
-        "llm": "app.llm.commands.gateway:app",
+        "predict": "app.serving.deployments.commands.predictions",
+        "explain": "app.serving.deployments.commands.predictions",
+        "replay": "app.serving.replay.commands",
+        "rollout": "app.serving.deployments.commands.rollouts:app",
+        "experiment": "app.serving.experiments.commands:app",
+        "serve": "app.serving.edge.commands",
+        "followers": "app.serving.followers.commands:app",
+        "llm": "app.serving.llm.commands.gateway:app",
     },
     "Monitor": {
-        "status": "app.diagnostics.commands.status",
-        "top": "app.diagnostics.commands.top",
-        "slo": "app.diagnostics.commands.slo",
-        "monitor": "app.monitoring.commands:app",
-        "alerts": "app.alerts.commands:app",
-        "metrics": "app.diagnostics.commands.metrics:app",
-        "logs": "app.diagnostics.commands.logs",
+        "status": "app.monitoring.diagnostics.commands.status",
+        "top": "app.monitoring.diagnostics.commands.top",
+        "slo": "app.monitoring.diagnostics.commands.slo",
+        "monitor": "app.monitoring.quality.commands:app",
+        "alerts": "app.monitoring.alerts.commands:app",
+        "metrics": "app.monitoring.diagnostics.commands.metrics:app",
+        "logs": "app.monitoring.diagnostics.commands.logs",
     },
     "Control access": {
         "login": "app.access.commands",
         "logout": "app.access.commands",
-        "keys": "app.keys.commands:app",
+        "keys": "app.governance.keys.commands:app",
         "mcp": "app.api.agents.commands",
-        "audit": "app.audit.commands.audit:app",
-        "watch": "app.audit.commands.watch",
+        "audit": "app.governance.audit.commands.audit:app",
+        "watch": "app.governance.audit.commands.watch",
     },
     "Run the platform": {
-        "up": "app.cluster.commands.lifecycle",
-        "down": "app.cluster.commands.lifecycle",
-        "restart": "app.cluster.commands.lifecycle",
-        "doctor": "app.diagnostics.commands.status",
-        "backup": "app.backup.commands",
-        "restore": "app.restore.commands",
-        "transfer": "app.backup.commands",
+        "up": "app.cluster.lifecycle.commands.lifecycle",
+        "down": "app.cluster.lifecycle.commands.lifecycle",
+        "restart": "app.cluster.lifecycle.commands.lifecycle",
+        "doctor": "app.monitoring.diagnostics.commands.status",
+        "backup": "app.cluster.backup.commands",
+        "restore": "app.cluster.restore.commands",
+        "transfer": "app.cluster.backup.commands",
     },
     "Set up a cluster": {
-        "env": "app.cluster.commands.lifecycle",
-        "kubernetes": "app.cluster.commands.kubernetes",
-        "region": "app.regions.commands:app",
-        "capacity": "app.capacity.commands.plan",
+        "env": "app.cluster.lifecycle.commands.lifecycle",
+        "kubernetes": "app.cluster.lifecycle.commands.kubernetes",
+        "region": "app.cluster.regions.commands:app",
+        "capacity": "app.cluster.capacity.commands.plan",
         "bench": "examples.bench.command",
     },
 }
@@ -146,7 +146,7 @@ def _load_group(name: str) -> typer.Typer:
     for subgroup in group.registered_groups:
         subgroup.cls = _Group
     if name == "runs":
-        from tondo.app.automation.commands import backfill
+        from tondo.app.models.automation.commands import backfill
 
         group.command()(backfill)
     return _complete_features(group) if name == "features" else group
@@ -154,11 +154,11 @@ def _load_group(name: str) -> typer.Typer:
 
 def _complete_features(data_commands: typer.Typer) -> typer.Typer:
     """Adds the commands that other subjects have under ``tondo features``."""
-    from tondo.app.data.commands import retrieval
-    from tondo.app.derived import commands as derived
-    from tondo.app.discovery import commands as discovery
-    from tondo.app.erasure import commands as erasure
-    from tondo.app.streams import commands as streams
+    from tondo.app.data.derived import commands as derived
+    from tondo.app.data.discovery import commands as discovery
+    from tondo.app.data.features.commands import retrieval
+    from tondo.app.data.streams import commands as streams
+    from tondo.app.governance.erasure import commands as erasure
 
     group = typer.Typer(help="Find, load, materialize and read features.", no_args_is_help=True)
     discovery.register(group)

@@ -159,31 +159,4 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
 
         raise unknown_name_error(package, name, __all__)
 
-    __getattr__, __dir__ = lazy_exports(
-        "tondo.features",
-        {
-            "language.aggregations": "Aggregation events",
-            "language.aggregate_functions": "approx_distinct approx_quantiles count "
-            "distinct first histogram last max mean min stddev sum top_k variance "
-            "corr cov decayed_mean decayed_sum kurtosis median mode quantile skew slope",
-            "authoring": "FeatureView Label RequestView Source",
-            "definitions.sources": "Entity",
-            "definitions.views": "FeatureService ViewRole",
-            "language.previous": "previous",
-            "language.python_functions": "function",
-            "durations": "Duration days hours milliseconds minutes seconds",
-            "definitions.derivations": "RayData Select",
-            "definitions.expectations": "Expect",
-            "errors": "BadInput Conflict DamagedData DefinitionError FeatureError NotFound "
-            "TondoError Unavailable",
-            "language.expressions": "Expr col cosine dot geo_distance lit query_time ref when",
-            "language.functions.choices": "coalesce greatest least",
-            "language.functions.lists": "concat_list",
-            "language.functions.numbers": "atan2",
-            "definitions.horizon": "Horizon forecast_time",
-            "definitions.library": "Library resolve",
-            "definitions.external_tables": "Delta Iceberg Orc Parquet Query",
-            "definitions.plan": "ServicePlan",
-        },
-        _reject_unknown_name,
-    )
+    __getattr__, __dir__ = lazy_exports(__name__, _reject_unknown_name)

@@ -20,11 +20,11 @@ from tests.support.paths import ROOT
 from tondo.app.api.registry import all_operations
 from tondo.app.client.declarations import OPERATIONS_FILE, Declaration, Parameter
 from tondo.app.client.signatures import method_docstring, method_signature
+from tondo.app.models.runs.operations import Search, Training
+from tondo.app.models.runs.service.backtesting.options import Backtest
 from tondo.app.operations.declaring import AnyOperation, Page, file_fields, is_body_model
 from tondo.app.operations.fields import Accepts, Internal, Option
 from tondo.app.operations.requests import Written
-from tondo.app.runs.operations import Search, Training
-from tondo.app.runs.service.backtesting.options import Backtest
 
 STUB_FILE = ROOT / "app/client/methods.pyi"
 PARTS_OF_CALLS = (Backtest, Search, Training, Written)

@@ -1,4 +1,4 @@
-# Outages as series, and the alerts that each must raise; run by tests/unit/app/diagnostics/test_observing.py.
+# Outages as series, and the alerts that each must raise; run by tests/unit/app/monitoring/diagnostics/test_observing.py.
 
 rule_files: [rules.yaml]
 evaluation_interval: 1m

@@ -42,17 +42,4 @@ __all__ = [
 ]
 
 if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
-    __getattr__, __dir__ = lazy_exports(
-        "tondo.training",
-        {
-            "canvas": "CanvasModel Gates Resources Spine",
-            "definition.candidates": "Candidates Nearest",
-            "definition.metrics": "Metric",
-            "definition.naive_rules": "NaiveRules",
-            "splits": "RandomSplit RollingSplit TimeSplit",
-            "trainers.own_code": "custom_model",
-            "trainers.sklearn": "fit_sklearn",
-            ".features.authoring": "Label",
-            ".features.offline.training_set": "TrainingSet load_training_set",
-        },
-    )
+    __getattr__, __dir__ = lazy_exports(__name__)

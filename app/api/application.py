@@ -27,17 +27,17 @@ from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.refusals import Refusals
 from tondo.app.api.registry import all_operations
 from tondo.app.api.routing import RouteGroup
-from tondo.app.audit.routes import routes as audit_routes
 from tondo.app.catalog.store import Catalog
-from tondo.app.diagnostics.service.dashboards import load_metric_descriptions
-from tondo.app.discovery.routes import routes as discovery_routes
-from tondo.app.erasure.routes import routes as erasure_routes
+from tondo.app.data.discovery.routes import routes as discovery_routes
+from tondo.app.data.streams.routes import routes as stream_routes
 from tondo.app.errors import TondoError
-from tondo.app.followers.routes import routes as follower_routes
+from tondo.app.governance.audit.routes import routes as audit_routes
+from tondo.app.governance.erasure.routes import routes as erasure_routes
 from tondo.app.installation.compose import Platform
-from tondo.app.monitoring.routes import routes as monitoring_routes
-from tondo.app.streams.routes import routes as stream_routes
-from tondo.app.user_code.routes import routes as code_routes
+from tondo.app.monitoring.diagnostics import load_metric_descriptions
+from tondo.app.monitoring.quality.routes import routes as monitoring_routes
+from tondo.app.projects.user_code.routes import routes as code_routes
+from tondo.app.serving.followers.routes import routes as follower_routes
 
 _PUBLIC_PAGES = (f"{CONSOLE_PATH}/{page}" for page in ("enter", "live.js", "sign-in"))
 PUBLIC_PATHS = frozenset({f"{API_PREFIX}/v1/sign-on", *_PUBLIC_PAGES})

@@ -17,12 +17,12 @@ from tondo.app.api.auth_middleware import AsgiApp, Message, Receive, Scope, Send
 from tondo.app.api.problems import API_PREFIX
 from tondo.app.api.readiness import wait_for_route
 from tondo.app.api.recent_metrics import RecentMetrics
-from tondo.app.backup.service.standby import open_primary_platform
-from tondo.app.diagnostics.service.status import API_APP_NAME
+from tondo.app.cluster.backup import open_primary_platform
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.home import Home
 from tondo.app.installation.http import instance_header
 from tondo.app.installation.other_nodes import home_placement
+from tondo.app.monitoring.diagnostics import API_APP_NAME
 from tondo.features.system.clock import Clock
 from tondo.features.system.fast_imports import fast_imports
 from tondo.features.system.ray_internals import bind_to_node_address, get_serve_applications

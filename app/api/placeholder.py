@@ -6,9 +6,9 @@ from ray import serve
 from starlette.responses import JSONResponse
 
 from tondo.app.api.problems import API_PREFIX
-from tondo.app.diagnostics.service.status import API_APP_NAME
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import home_placement
+from tondo.app.monitoring.diagnostics import API_APP_NAME
 from tondo.features.system.ray_internals import bind_to_node_address
 
 

@@ -7,8 +7,8 @@ from collections.abc import Collection
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.api.recent_metrics import MetricLine, RecentMetrics
 from tondo.app.catalog.ownership import projects_by_subject
-from tondo.app.diagnostics.service.dashboards import load_metric_descriptions
 from tondo.app.installation.compose import Platform
+from tondo.app.monitoring.diagnostics import load_metric_descriptions
 
 
 def visible_metric_lines(

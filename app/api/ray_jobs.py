@@ -46,11 +46,11 @@ from tondo.app.installation.jobs.submitters import (
     resolve_submitter,
     submitter_variables,
 )
+from tondo.app.models.runs import job_admission
 from tondo.app.operations.code_permission import authorize_code_upload
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import require_role, scope_to_caller
 from tondo.app.operations.project_lookup import projects_by_family
-from tondo.app.runs.service.training_quota import job_admission
 
 routes = RouteGroup("Ray jobs")
 _NAME_PATTERN = r"^\w[\w.-]*$"

@@ -29,7 +29,7 @@ from tondo.features.online.view_ids import base_view_id
 from tondo.features.values.dtypes import DType
 
 if TYPE_CHECKING:
-    from tondo.app.data.service.origins import RowLineage
+    from tondo.app.data.features import RowLineage
 
 T = TypeVar("T")
 KeyColumns = tuple[str, ...]

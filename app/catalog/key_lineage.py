@@ -31,7 +31,7 @@ from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import declared_table
 
 if TYPE_CHECKING:
-    from tondo.app.data.service.origins import RowLineage
+    from tondo.app.data.features import RowLineage
 
 KeyOwnership = dict[KeyColumns, bool | None]
 """Maps columns to whether they contain the entity's keys, or to None if undecided."""

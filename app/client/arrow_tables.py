@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 
 from tondo.app.client.input_files import as_paths
-from tondo.app.data.service.load_remarks import skipped_column_warnings
+from tondo.app.data.features import skipped_column_warnings
 from tondo.app.errors import TondoError
 from tondo.features.findings import Finding
 from tondo.features.frames.files import (
@@ -25,7 +25,7 @@ from tondo.features.reading.files import skipped_file_warnings
 from tondo.features.reading.names import normalize_name
 
 if TYPE_CHECKING:
-    from tondo.app.data.results.loading import IngestResult
+    from tondo.app.data.features import IngestResult
 
 
 def to_arrow_table(rows: Any) -> pa.Table:

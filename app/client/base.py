@@ -83,12 +83,12 @@ class Client(DeclaredMethods):
 
     def _load(self, paths: Sequence[str | Path]) -> tuple[list[Resource], list[str], list[Finding]]:
         """Returns the resources at ``paths``, the fully loaded projects, and any warnings."""
-        from tondo.app.projects.service.loading.paths import load_paths
+        from tondo.app.projects.apply import load_paths
 
         return load_paths(project_paths(paths), self._transport.applied_views())
 
     def _load_objects(self, objects: Sequence[Definition | CanvasModel]) -> LoadedObjects:
-        from tondo.app.projects.service.loading.objects import load_objects
+        from tondo.app.projects.apply import load_objects
 
         resources, warnings = load_objects(objects)
         project = self._transport.current_project() or self._default_project(resources)

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.client.connection import Connection
 from tondo.app.errors import Conflict, NotFound
+from tondo.app.projects.user_code import bundle_digests, find_code
 from tondo.app.terminal.progress import progress
-from tondo.app.user_code.service.references import bundle_digests, find_code
 from tondo.features.user_code.locations import captured_bundle
 
 if TYPE_CHECKING:

@@ -14,10 +14,10 @@ from tondo.app.catalog.platform_parts import CHECKS
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.client.python_wording import pointing_to_source
 from tondo.app.client.store import Store
-from tondo.app.data.results.loading import IngestResult
+from tondo.app.data.features import IngestResult
 from tondo.app.errors import Conflict, Unavailable
-from tondo.app.resources.service.waiting import wait_for_condition
-from tondo.app.starter.results import ChampionScore, DeployedProject
+from tondo.app.projects.resources import wait_for_condition
+from tondo.app.projects.starter import ChampionScore, DeployedProject
 from tondo.app.terminal.findings import format_findings
 from tondo.features.findings import Finding
 from tondo.features.findings.reporting import raise_errors

@@ -26,14 +26,13 @@ from tondo.features.system.project_folders import model_files
 
 if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
-    from tondo.app.audit.results import ChangeFeedPage, WatchedChange
     from tondo.app.catalog.resources import Resource
     from tondo.app.catalog.results import ChangeSet, ResourceDocument
     from tondo.app.client.declarations import Declaration
+    from tondo.app.governance.audit import ChangeFeedPage, WatchedChange
     from tondo.app.installation.compose import Platform
+    from tondo.app.models.runs import RunDetails, RunMethods
     from tondo.app.operations.declaring import AnyOperation
-    from tondo.app.runs.client import RunMethods
-    from tondo.app.runs.results import RunDetails
     from tondo.features.definitions.views import FeatureView
     from tondo.features.system.progress import ProgressCallback
 
@@ -90,7 +89,7 @@ class HttpTransport(Transport):
         with ExitStack() as stack:
             code = {}
             if (folder := files.get("code")) is not None:
-                from tondo.app.projects.service.sending import pack_project
+                from tondo.app.projects.apply import pack_project
 
                 code["code"] = stack.enter_context(pack_project(Path(folder)))
             paths_by_field = stack.enter_context(
@@ -166,7 +165,7 @@ class HttpTransport(Transport):
             if not model_files(Path.cwd()) or not self._sends_working_directory(store, model):
                 return ""
             project = Path.cwd()
-        from tondo.app.projects.service.sending import pack_project
+        from tondo.app.projects.apply import pack_project
 
         with pack_project(Path(project)) as file:
             return self.connection.send(file)

@@ -27,7 +27,7 @@ from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.ray_jobs import user_job_id
 from tondo.app.installation.jobs.submitters import Submitter, job_token
-from tondo.app.runs.client import RunMethods
+from tondo.app.models.runs import RunMethods
 from tondo.serving.errors import Forbidden
 
 

@@ -27,7 +27,7 @@ def label_fields(label: Label | str, project: str | Path | None) -> dict[str, An
 
 def _find_label(name: str, project: Path) -> Label:
     """Finds a variable in a project's definitions or models, or the label of a model family."""
-    from tondo.app.projects.service.loading.execution import run_file
+    from tondo.app.projects.apply import run_file
     from tondo.features.system.project_folders import model_files
 
     files = [project / DEFINITIONS_FILE, *model_files(project)] if project.is_dir() else [project]

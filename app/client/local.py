@@ -18,15 +18,13 @@ from tondo.features.values.frozen import ByValue
 
 if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
-    from tondo.app.audit.results import WatchedChange
     from tondo.app.catalog.resources import Resource
     from tondo.app.catalog.results import ChangeSet
     from tondo.app.client.declarations import Declaration
+    from tondo.app.governance.audit import WatchedChange
     from tondo.app.installation.compose import Platform
+    from tondo.app.models.runs import RunDetails, RunMethods, RunRequest
     from tondo.app.operations.declaring import AnyOperation
-    from tondo.app.runs.client import RunMethods
-    from tondo.app.runs.results import RunDetails
-    from tondo.app.runs.service.request import RunRequest
     from tondo.features.definitions.views import FeatureView
     from tondo.features.system.progress import ProgressCallback
 
@@ -106,7 +104,7 @@ class LocalTransport(Transport):
         )
 
     def watch(self, since: str) -> Iterator[WatchedChange]:
-        from tondo.app.audit.service.log import follow
+        from tondo.app.governance.audit import follow
 
         return map(as_result, follow(self.platform, since))
 
@@ -146,7 +144,7 @@ class LocalTransport(Transport):
         return platform, local_identity(platform.project)
 
     def operate(self, command: PlatformCommand) -> None:
-        from tondo.app.cluster.service.starting import restart, up
+        from tondo.app.cluster.lifecycle import restart, up
         from tondo.app.installation.compose import open_platform
 
         platform = self.platform
@@ -159,14 +157,14 @@ class LocalTransport(Transport):
             elif command == "restart":
                 restart(platform, on_progress)
             else:
-                from tondo.app.cluster.service.down import down
+                from tondo.app.cluster.lifecycle import down
 
                 down(platform, on_progress)
 
     def training_code(
         self, store: RunMethods, model: str, request: Mapping[str, Any], project: str | Path | None
     ) -> str:
-        from tondo.app.runs.service.training import resolve_project
+        from tondo.app.models.runs import resolve_project
 
         if "definitions" in request:
             return str(project)
@@ -176,7 +174,7 @@ class LocalTransport(Transport):
     def local_training_reason(
         self, model: str, request: Mapping[str, Any], project: str | Path | None
     ) -> str:
-        from tondo.app.runs.service.training import local_training_reason
+        from tondo.app.models.runs import local_training_reason
 
         if request.get("search", {}).get("resume"):
             return ""  # a resumed search runs the way it was started
@@ -186,7 +184,7 @@ class LocalTransport(Transport):
         return self.platform
 
     def wait_for_run(self, store: RunMethods, run: str, advance: ProgressCallback) -> RunDetails:
-        from tondo.app.runs.service.training import follow
+        from tondo.app.models.runs import follow
 
         follow(self.platform, run, advance)
         return store.run(run)
@@ -194,8 +192,8 @@ class LocalTransport(Transport):
     def _run_request(
         self, model: str, request: Mapping[str, Any], project: str | Path | None
     ) -> RunRequest:
+        from tondo.app.models.runs import Training, build_run_request
         from tondo.app.operations.declaring import validate_body
-        from tondo.app.runs.operations import Training, build_run_request
 
         body = validate_body(Training, {**request, "family": model})
         return build_run_request(

@@ -5,35 +5,12 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, Literal, TypedDict, Unpack
 
-from tondo.app.alerts.results import ListedAlert, SilencedResource
-from tondo.app.audit.results import AuditLogEntry, AuditLogVerification
-from tondo.app.automation.results import ScheduleBackfillResult
-from tondo.app.backtests.results import BacktestPredictions
 from tondo.app.catalog.results import ChangeSet, ResourceDocument
 from tondo.app.client.arguments import DurationLike, TimeRangeLike, TimestampLike, VersionLike
 from tondo.app.client.display import Listing
 from tondo.app.client.feature_arguments import FeatureSelection
-from tondo.app.data.results.joins import (
-    CreatedTrainingSet,
-    JoinSummary,
-    RebuiltTrainingSet,
-    TrainingSetRecord,
-)
-from tondo.app.data.results.lake import ListedTable, MaintainedTable, PublishedTable, TableSnapshot
-from tondo.app.data.results.loading import FilePreview, IngestResult
-from tondo.app.data.results.online import MaterializeResult, OnlineValues, OutageSnapshot
-from tondo.app.data.results.statistics import ComputedStatistics
-from tondo.app.deployments.results import (
-    PredictionExample,
-    PredictionExplanation,
-    RolloutOutcomes,
-    RolloutStatus,
-    UndoneRollout,
-)
-from tondo.app.derived.results import DeriveResult, RepairedView
-from tondo.app.diagnostics.results.overview import DeploymentSlo, PlatformOverview
-from tondo.app.diagnostics.results.status import DoctorFinding, LogEntry, NextStep, ProcessStatus
-from tondo.app.discovery.results import (
+from tondo.app.data.derived.results import DeriveResult, RepairedView
+from tondo.app.data.discovery.results import (
     ColumnDescription,
     FeatureDescription,
     FeatureMatches,
@@ -42,7 +19,24 @@ from tondo.app.discovery.results import (
     SourceDescription,
     ViewDescription,
 )
-from tondo.app.erasure.results import (
+from tondo.app.data.features.results.joins import (
+    CreatedTrainingSet,
+    JoinSummary,
+    RebuiltTrainingSet,
+    TrainingSetRecord,
+)
+from tondo.app.data.features.results.lake import (
+    ListedTable,
+    MaintainedTable,
+    PublishedTable,
+    TableSnapshot,
+)
+from tondo.app.data.features.results.loading import FilePreview, IngestResult
+from tondo.app.data.features.results.online import MaterializeResult, OnlineValues, OutageSnapshot
+from tondo.app.data.features.results.statistics import ComputedStatistics
+from tondo.app.data.streams.results import ReplayedTopic, ResumedTopic
+from tondo.app.governance.audit.results import AuditLogEntry, AuditLogVerification
+from tondo.app.governance.erasure.results import (
     AcceptedErasure,
     ErasableEntity,
     ErasureProgress,
@@ -50,13 +44,11 @@ from tondo.app.erasure.results import (
     ErasureStatus,
     Readmission,
 )
-from tondo.app.experiments.results import AdaptedExperiment, DecidedExperiment, ExperimentReport
-from tondo.app.followers.results import ListedFollower, RemovedFollower
-from tondo.app.inspection.results import ComparedRuns, VersionEvaluation, WrittenTestRows
-from tondo.app.keys.results import ListedApiKey
-from tondo.app.llm.results.gateway import ListedLlmKey, LlmAccount, LlmCost, LlmModel
-from tondo.app.llm.results.prompts import ListedPrompt, PromotedPrompt, PromptVersion
-from tondo.app.models.results import (
+from tondo.app.governance.keys.results import ListedApiKey
+from tondo.app.models.automation.results import ScheduleBackfillResult
+from tondo.app.models.backtests.results import BacktestPredictions
+from tondo.app.models.inspection.results import ComparedRuns, VersionEvaluation, WrittenTestRows
+from tondo.app.models.registry.results import (
     AliasAtTime,
     BatchPredictionResult,
     ComparedModelMetric,
@@ -74,14 +66,42 @@ from tondo.app.models.results import (
     ModelSearchHit,
     RebuiltModel,
 )
-from tondo.app.monitoring.results.drift import MonitorCheck
-from tondo.app.monitoring.results.quality import LiveQuality, ModelHealth
-from tondo.app.monitoring.results.served import ConsistencyCheck
-from tondo.app.projects.results import ProjectDiff, UndoResult
-from tondo.app.replay.results import ReplayReport
-from tondo.app.resources.results import ResourceDetails
-from tondo.app.runs.results import ListedRun, RunDetails, RunState, StartedRun, TrainingResult
-from tondo.app.streams.results import ReplayedTopic, ResumedTopic
+from tondo.app.models.runs.results import (
+    ListedRun,
+    RunDetails,
+    RunState,
+    StartedRun,
+    TrainingResult,
+)
+from tondo.app.monitoring.alerts.results import ListedAlert, SilencedResource
+from tondo.app.monitoring.diagnostics.results.overview import DeploymentSlo, PlatformOverview
+from tondo.app.monitoring.diagnostics.results.status import (
+    DoctorFinding,
+    LogEntry,
+    NextStep,
+    ProcessStatus,
+)
+from tondo.app.monitoring.quality.results.drift import MonitorCheck
+from tondo.app.monitoring.quality.results.quality import LiveQuality, ModelHealth
+from tondo.app.monitoring.quality.results.served import ConsistencyCheck
+from tondo.app.projects.apply.results import ProjectDiff, UndoResult
+from tondo.app.projects.resources.results import ResourceDetails
+from tondo.app.serving.deployments.results import (
+    PredictionExample,
+    PredictionExplanation,
+    RolloutOutcomes,
+    RolloutStatus,
+    UndoneRollout,
+)
+from tondo.app.serving.experiments.results import (
+    AdaptedExperiment,
+    DecidedExperiment,
+    ExperimentReport,
+)
+from tondo.app.serving.followers.results import ListedFollower, RemovedFollower
+from tondo.app.serving.llm.results.gateway import ListedLlmKey, LlmAccount, LlmCost, LlmModel
+from tondo.app.serving.llm.results.prompts import ListedPrompt, PromotedPrompt, PromptVersion
+from tondo.app.serving.replay.results import ReplayReport
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import Definition, FeatureService, FeatureView

@@ -160,7 +160,7 @@ def load_library(project: Path | None) -> Library:
     installation = platform()
     if project is None:
         return installation.library()
-    from tondo.app.projects.service.applying import preview_library
+    from tondo.app.projects.apply import preview_library
 
     return preview_library(installation, project)
 

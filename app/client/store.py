@@ -9,18 +9,18 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from tondo.app.backtests.client import BacktestMethods
-from tondo.app.data.client import DataMethods
-from tondo.app.deployments.client import DeploymentMethods
-from tondo.app.discovery.client import DiscoveryMethods
-from tondo.app.inspection.client import InspectionMethods
-from tondo.app.llm.client import LlmMethods
-from tondo.app.projects.client import ProjectMethods
-from tondo.app.replay.client import ReplayMethods
-from tondo.app.resources.client import ResourceMethods
+from tondo.app.data.discovery import DiscoveryMethods
+from tondo.app.data.features import DataMethods
+from tondo.app.models.backtests import BacktestMethods
+from tondo.app.models.inspection import InspectionMethods
+from tondo.app.projects.apply import ProjectMethods
+from tondo.app.projects.resources import ResourceMethods
+from tondo.app.serving.deployments import DeploymentMethods
+from tondo.app.serving.llm import LlmMethods
+from tondo.app.serving.replay import ReplayMethods
 
 if TYPE_CHECKING:
-    from tondo.app.audit.results import WatchedChange
+    from tondo.app.governance.audit import WatchedChange
 
 _METHOD_HINTS = {
     "get_historical_features": "Use join(rows, features).",

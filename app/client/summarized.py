@@ -10,13 +10,12 @@ from typing import TYPE_CHECKING, Any, Self, cast
 
 from tondo.app.client.arguments import format_version_arg
 from tondo.app.client.display import Listing, Result, Row, as_result, to_frame
-from tondo.app.data.service.ingest_text import format_ingest_result
+from tondo.app.data.features import format_ingest_result
 from tondo.app.errors import Conflict, NotFound, TondoError, Usage
-from tondo.app.inspection.results import ComparedRun
-from tondo.app.inspection.service.text import summarize_comparison
-from tondo.app.projects.service.plan_text import summarize_plan
+from tondo.app.models.inspection import ComparedRun, summarize_comparison
+from tondo.app.models.runs import summarize_run
+from tondo.app.projects.apply import summarize_plan
 from tondo.app.reports.summary import Summary, draw_bars
-from tondo.app.runs.service.run_text import summarize_run
 from tondo.features.findings.results import read_findings
 from tondo.features.system.boundary import boundary
 
@@ -179,7 +178,7 @@ class SummarizedBacktest(SummarizedResult):
             return pq.read_table(path).to_pandas(maps_as_pydicts="strict")
 
     def _summarize(self, data: Any) -> Summary:
-        from tondo.app.backtests.service.reports import summarize
+        from tondo.app.models.backtests import summarize
 
         return summarize(data)
 
@@ -188,7 +187,7 @@ class SummarizedReplay(SummarizedResult):
     """A replay of logged requests."""
 
     def _summarize(self, data: Any) -> Summary:
-        from tondo.app.replay.service.reports import summarize
+        from tondo.app.serving.replay import summarize
 
         return summarize(data)
 

@@ -10,14 +10,13 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
-    from tondo.app.audit.results import WatchedChange
     from tondo.app.catalog.resources import Resource
     from tondo.app.catalog.results import ChangeSet, ResourceDocument
     from tondo.app.client.declarations import Declaration
+    from tondo.app.governance.audit import WatchedChange
     from tondo.app.installation.compose import Platform
+    from tondo.app.models.runs import RunDetails, RunMethods
     from tondo.app.operations.declaring import AnyOperation
-    from tondo.app.runs.client import RunMethods
-    from tondo.app.runs.results import RunDetails
     from tondo.features.definitions.views import FeatureView
     from tondo.features.system.progress import ProgressCallback
 

@@ -1,1 +1,1 @@
-"""Starts and stops the platform's processes, and runs the control loop."""
+"""The cluster: starting, sizing, backing up and failing over the platform."""

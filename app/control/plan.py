@@ -26,16 +26,15 @@ from tondo.app.control.consequences import ImpactAnalyzer
 from tondo.app.control.plan_checks import PlannedState, check_plan
 from tondo.app.control.source_checks import check_new_sources
 from tondo.app.control.warnings.units import UnitChecker
-from tondo.app.deployments.policy.checks import (
+from tondo.app.errors import DefinitionError
+from tondo.app.governance.quotas import check_limits, check_replica_quotas, check_tiers
+from tondo.app.installation.table_size import TableSize
+from tondo.app.serving.deployments import (
     check_experiments,
     check_fallbacks,
     check_node_pools,
     check_rollouts,
 )
-from tondo.app.errors import DefinitionError
-from tondo.app.installation.table_size import TableSize
-from tondo.app.quotas.policy.replicas import check_replica_quotas
-from tondo.app.quotas.policy.resources import check_limits, check_tiers
 from tondo.features.definitions.library import Library
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings

@@ -12,14 +12,13 @@ from tondo.app.control.consequences import ImpactAnalyzer
 from tondo.app.control.warnings.features import feature_warnings
 from tondo.app.control.warnings.replaced_sources import retention_warnings, successor_warnings
 from tondo.app.control.warnings.units import UnitChecker
-from tondo.app.deployments.policy.checks import (
+from tondo.app.governance.quotas import over_limit_warnings, replica_quota_warnings
+from tondo.app.serving.deployments import (
     missing_rollout_warnings,
+    short_stage_warnings,
     single_gpu_replica_warnings,
     unused_gpu_warnings,
 )
-from tondo.app.deployments.policy.label_delays import short_stage_warnings
-from tondo.app.quotas.policy.replicas import replica_quota_warnings
-from tondo.app.quotas.policy.resources import over_limit_warnings
 from tondo.features.findings import Finding
 from tondo.features.findings.finding import only_new_proofs, run_checks
 

@@ -20,14 +20,14 @@ from tondo.app.catalog.language_models import adapter_state
 from tondo.app.catalog.resources import Resource, Status, StoredResource
 from tondo.app.catalog.specs import CHAMPION, parse_version_reference
 from tondo.app.catalog.store import Catalog, CatalogEvent
-from tondo.app.deployments.policy.state_machine import start_rollback
-from tondo.app.deployments.policy.undo import (
+from tondo.app.errors import NotFound
+from tondo.app.serving.deployments import (
     Rollback,
     UndoOptions,
     VersionChange,
     replay_changes,
+    start_rollback,
 )
-from tondo.app.errors import NotFound
 from tondo.training.gallery import AliasMove, Gallery
 
 _UNDO = "undo"

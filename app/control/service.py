@@ -45,18 +45,26 @@ from tondo.app.catalog.view_versions import view_version_consumers
 from tondo.app.control.concurrent_changes import plan_against_catalog, reject_stale_plan
 from tondo.app.control.plan import Plan
 from tondo.app.control.rollbacks import read_undo_options, write_rollback
-from tondo.app.deployments.policy.checks import check_node_pools
-from tondo.app.deployments.policy.state_machine import ROLLOUT_ACTIONS
-from tondo.app.deployments.policy.undo import Rollback, decide_undo, undo_result
 from tondo.app.errors import BadInput, Conflict
+from tondo.app.governance.quotas import check_tiers
 from tondo.app.installation.table_size import TableSize
-from tondo.app.monitoring.policy.retraining import ACTED_CONDITION, WAITED_CONDITION, WATCHING
-from tondo.app.quotas.policy.resources import check_tiers
+from tondo.app.monitoring.quality import (
+    ACTED_CONDITION,
+    WAITED_CONDITION,
+    WATCHING,
+)
+from tondo.app.serving.deployments import (
+    ROLLOUT_ACTIONS,
+    Rollback,
+    check_node_pools,
+    decide_undo,
+    undo_result,
+)
 from tondo.features.values.naming import did_you_mean
 from tondo.training.gallery import Gallery, from_data, to_data
 
 if TYPE_CHECKING:
-    from tondo.app.deployments.results import UndoneRollout
+    from tondo.app.serving.deployments import UndoneRollout
 
 
 KEY_KIND = "Key"

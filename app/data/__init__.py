@@ -1,1 +1,1 @@
-"""Feature data: ingestion, joins, training sets, materialization and the lake."""
+"""Data: features, streams, derived tables, and finding them."""

@@ -1,1 +1,1 @@
-"""Model versions: promotion, comparison, import, export, pruning and batch predictions."""
+"""Models: training them, by hand or automatically, and their versions."""

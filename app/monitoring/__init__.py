@@ -1,1 +1,1 @@
-"""Production model monitoring: drift, freshness, live quality and feature consistency."""
+"""Monitoring: the health of models and of the platform, and its alerts."""

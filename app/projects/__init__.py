@@ -1,1 +1,1 @@
-"""Loads project directories, and plans, applies and undoes their changes."""
+"""Projects: starting one, applying it, and its resources and code."""

@@ -22,7 +22,7 @@ import uvicorn
 import uvloop
 from uvicorn.server import ServerState
 
-from tondo.app.cluster.service.replica import create_replica
+from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.examples.bench.processes import HOST

@@ -12,7 +12,7 @@ from typing import Any
 
 import numpy as np
 
-from tondo.app.capacity.service.caches import hit_probability
+from tondo.app.cluster.capacity.service.caches import hit_probability
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.report import Json, build_report, resolve_size
 from tondo.features import Entity, FeatureService, FeatureView, Source, count

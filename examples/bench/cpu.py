@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import psutil
 
-from tondo.app.cluster.service.processes import cluster_processes
+from tondo.app.cluster.lifecycle.service.processes import cluster_processes
 from tondo.app.installation.cluster import Cluster
 from tondo.examples.bench.report import Json
 

@@ -8,12 +8,12 @@ from collections.abc import Callable
 import orjson
 
 from tondo.app.catalog.specs import CHAMPION
-from tondo.app.deployments.service.rollouts import undo_rollout
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.http import post_to_service
-from tondo.app.models.service.versions import move_alias
+from tondo.app.models.registry.service.versions import move_alias
+from tondo.app.serving.deployments.service.rollouts import undo_rollout
 from tondo.examples.bench.load import LoadTarget
 from tondo.examples.bench.report import Json
 from tondo.examples.demo.replay import first_requests, next_period

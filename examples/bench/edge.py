@@ -23,7 +23,7 @@ import xgboost
 import tondo
 from tondo.app.client.local import local_store
 from tondo.app.client.store import Store
-from tondo.app.cluster.service.ports import find_free_port
+from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.examples.bench.cpu import measure_cpu

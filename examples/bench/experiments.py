@@ -14,13 +14,13 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from tondo.app.experiments.policy.statistics import (
+from tondo.app.installation.compose import Platform
+from tondo.app.serving.experiments.policy.statistics import (
     SAMPLE_RATIO_ALPHA,
     Floats,
     optimal_mixture,
     p_values,
 )
-from tondo.app.installation.compose import Platform
 from tondo.examples.bench.report import Json, build_report, resolve_size
 from tondo.serving.monitoring import Histogram, check, psi
 from tondo.serving.monitoring.drift import chi_square_quantile

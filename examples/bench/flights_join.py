@@ -17,7 +17,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tondo.app.projects.service.loading.paths import load_library
+from tondo.app.projects.apply.service.loading.paths import load_library
 from tondo.examples.bench.report import Json, measure
 from tondo.examples.demo.stage import PROJECT_DIR, SOURCES
 from tondo.examples.flights.prepare import write_sources

@@ -21,8 +21,8 @@ from tondo.app.catalog.changes import Put
 from tondo.app.catalog.deployment_status import ValidationVerdict
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.store import Catalog
-from tondo.app.cluster.service.loop.plane import ControlPlane
-from tondo.app.cluster.service.loop.world import MemoryClusterRuntime
+from tondo.app.cluster.lifecycle.service.loop.plane import ControlPlane
+from tondo.app.cluster.lifecycle.service.loop.world import MemoryClusterRuntime
 from tondo.app.control.service import ControlService
 from tondo.app.errors import NotFound, TondoError, Unavailable
 from tondo.app.installation.compose import Platform

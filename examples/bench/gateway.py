@@ -18,7 +18,7 @@ from pathlib import Path
 
 import psutil
 
-from tondo.app.cluster.service.ports import find_free_port
+from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.arms.gateway import API_KEY, MODEL_PATHS, run_echo_and_gateway
 from tondo.examples.bench.cpu import ProcessGroup, replica_processes, total_cpu_seconds

@@ -14,7 +14,7 @@ import orjson
 import psutil
 
 from tondo.app.client.opening import connect
-from tondo.app.cluster.service.ports import find_free_port
+from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.processes import HOST, run_server

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tondo.app.cluster.service.ports import find_free_port
+from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV
 from tondo.examples.bench.processes import HOST

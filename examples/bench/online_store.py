@@ -20,7 +20,7 @@ import numpy as np
 import numpy.typing as npt
 import orjson
 
-from tondo.app.cluster.service.ports import find_free_port
+from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.examples.bench.load import MAX_CONNECTIONS, LoadTarget, build_client, run_closed_loops

@@ -19,7 +19,7 @@ import orjson
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tondo.app.cluster.service.ports import find_free_port
+from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.examples.bench.arms import nothing

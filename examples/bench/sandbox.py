@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tondo.app.cluster.service.head import client_environment
-from tondo.app.cluster.service.ports import find_free_port, required_ports
+from tondo.app.cluster.lifecycle.service.head import client_environment
+from tondo.app.cluster.lifecycle.service.ports import find_free_port, required_ports
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings

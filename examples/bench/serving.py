@@ -21,8 +21,8 @@ import orjson
 import psutil
 
 from tondo.app.catalog.specs import CHAMPION
-from tondo.app.cluster.service.ports import find_free_port
-from tondo.app.cluster.service.replica import create_replica
+from tondo.app.cluster.lifecycle.service.ports import find_free_port
+from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.batching import measure_batching

@@ -17,8 +17,8 @@ from pathlib import Path
 import httpx
 import psutil
 
-from tondo.app.cluster.service.head import await_head
-from tondo.app.cluster.service.processes import cluster_processes, terminate_processes
+from tondo.app.cluster.lifecycle.service.head import await_head
+from tondo.app.cluster.lifecycle.service.processes import cluster_processes, terminate_processes
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.http import open_client

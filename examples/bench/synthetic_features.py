@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.projects.service.loading.paths import load_library
+from tondo.app.projects.apply.service.loading.paths import load_library
 from tondo.examples.bench.synthetic_payments import AGGREGATIONS, SEED, SOURCE, VIEW, amount
 from tondo.examples.demo.stage import PROJECT_DIR, SERVICE
 from tondo.features import Aggregation, FeatureService, hours

@@ -11,7 +11,7 @@ import numpy as np
 import pyarrow as pa
 import xgboost
 
-from tondo.app.cluster.service.ports import find_free_port
+from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.app.installation.home import Home
 from tondo.examples.bench.processes import HOST, run_server
 from tondo.examples.bench.synthetic_features import flights_plan, populate_store, request_rows

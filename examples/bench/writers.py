@@ -16,9 +16,9 @@ import orjson
 
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
-from tondo.app.data.service.prediction_table import LakePredictions
+from tondo.app.data.features.service.prediction_table import LakePredictions
+from tondo.app.data.streams.service.event_intake import EventIntake
 from tondo.app.installation.compose import Platform
-from tondo.app.streams.service.event_intake import EventIntake
 from tondo.app.times import format_time
 from tondo.examples.bench.models import OVERCOMMIT_FACTOR, MultiModelReplica
 from tondo.examples.bench.report import Json, build_report, measure, resolve_size

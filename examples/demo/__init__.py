@@ -8,6 +8,6 @@ if TYPE_CHECKING:
     from tondo.examples.demo.report import Report, Step
     from tondo.examples.demo.steps import run_demo
 else:  # every command imports this package, and the steps take seconds to load
-    __getattr__, __dir__ = lazy_exports(__name__, {"report": "Report Step", "steps": "run_demo"})
+    __getattr__, __dir__ = lazy_exports(__name__)
 
 __all__ = ["Report", "Step", "run_demo"]

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tondo.app.client.local import local_store
-from tondo.app.data.service.large_work import ingest_files
+from tondo.app.data.features import ingest_files
 from tondo.examples.demo.report import DemoStepResult
 from tondo.examples.demo.stage import PROJECT_DIR, SOURCES, DemoContext
 from tondo.examples.flights.prepare import write_sources

@@ -7,9 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from tondo.app.projects.service.loading.paths import find_model, load_model
-from tondo.app.runs.service.request import RunRequest
-from tondo.app.runs.service.training import submit_and_wait
+from tondo.app.models.runs import RunRequest, submit_and_wait
+from tondo.app.projects.apply import find_model, load_model
 from tondo.examples.demo.plain import fit_booster, read_matrices
 from tondo.examples.demo.report import DemoStepResult
 from tondo.examples.demo.stage import FAMILY, PROJECT_DIR, SERVICE, DemoContext

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import psutil
 
-from tondo.app.cluster.service.processes import cluster_processes
+from tondo.app.cluster.lifecycle import cluster_processes
 from tondo.app.installation.cluster import read_cluster
 from tondo.app.installation.operating_system import memory_bytes
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from tondo.app.catalog.resources import StoredResource
-from tondo.app.data.service import online as online_jobs
+from tondo.app.data.features import materialize as materialize_view
 from tondo.app.errors import Unavailable
 from tondo.examples.demo.replay import first_requests, next_period
 from tondo.examples.demo.report import DemoStepResult
@@ -82,9 +82,7 @@ def materialize(stage: DemoContext) -> MaterializeStepResult:
     """Materializes the feature service's views as of the start of the replay period."""
     plan, period = resolve(stage.platform.library(), SERVICE), next_period(stage)
     results = {
-        view.view.name: online_jobs.materialize(
-            stage.platform, view.view, period.start, stage.advance
-        )
+        view.view.name: materialize_view(stage.platform, view.view, period.start, stage.advance)
         for view in plan.views
     }
     return MaterializeStepResult(

@@ -9,10 +9,8 @@ from typing import Any
 from tondo.app.catalog.resources import make
 from tondo.app.control.client import control
 from tondo.app.control.service import build_apply_arguments
-from tondo.app.monitoring.policy.retraining import Retrain
-from tondo.app.monitoring.service.drift import check_drift, evaluate_rules, run_reason
-from tondo.app.runs.service.request import RunRequest
-from tondo.app.runs.service.training import submit_and_wait
+from tondo.app.models.runs import RunRequest, submit_and_wait
+from tondo.app.monitoring.quality import Retrain, check_drift, evaluate_rules, run_reason
 from tondo.app.times import format_time, parse_time
 from tondo.examples.demo.learn import TrainStepResult, parse_training_result
 from tondo.examples.demo.online import wait_until_served

@@ -5,9 +5,7 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass
 
-from tondo.app.cluster.service.down import down
-from tondo.app.cluster.service.processes import cluster_processes
-from tondo.app.cluster.service.starting import up
+from tondo.app.cluster.lifecycle import cluster_processes, down, up
 from tondo.examples.demo.memory import total_memory_bytes
 from tondo.examples.demo.online import first_prediction
 from tondo.examples.demo.report import DemoStepResult, format_gigabytes

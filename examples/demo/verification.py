@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from tondo.app.data.service import online as online_jobs
-from tondo.app.monitoring.service import served_check
+from tondo.app.data.features import flush_to_lake
+from tondo.app.monitoring.quality import check_consistency
 from tondo.examples.demo.report import DemoStepResult
 from tondo.examples.demo.stage import SERVICE, DemoContext
 
@@ -53,9 +53,9 @@ def verify(context: DemoContext) -> VerifyStepResult:
     """Commits streams and the prediction log to the lake, then runs ``tondo features check``."""
     context.advance("writing streams and predictions to the lake", 0, 0)
     library = context.platform.library()
-    committed_rows = online_jobs.flush_to_lake(context.platform, library)
+    committed_rows = flush_to_lake(context.platform, library)
     return parse_check_result(
-        served_check.check_consistency(context.platform, library, SERVICE, context.advance),
+        check_consistency(context.platform, library, SERVICE, context.advance),
         committed_rows,
     )
 

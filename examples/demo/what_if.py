@@ -8,7 +8,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from tondo.app.client.local import local_store
-from tondo.app.replay.service.reports.sentences import describe_changes, describe_outcomes
+from tondo.app.serving.replay import describe_changes, describe_outcomes
 from tondo.examples.demo.report import DemoStepResult
 from tondo.examples.demo.stage import DEPLOYMENT, PROJECT_DIR, DemoContext, ReplayPeriod
 

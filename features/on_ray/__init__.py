@@ -10,4 +10,4 @@ if TYPE_CHECKING:
 
 __all__ = ["ingest_on_ray", "join_on_ray"]
 # Lazy, because the tasks of a full load do not need Ray Data.
-__getattr__, __dir__ = lazy_exports(__name__, {"ingest": "ingest_on_ray", "runner": "join_on_ray"})
+__getattr__, __dir__ = lazy_exports(__name__)

@@ -12,6 +12,8 @@ from typing import Any
 
 import pytest
 
+from tondo.features.system.lazy import exported_names
+
 Import = tuple[str, str]
 """The importing module and the imported one, without ``tondo.``."""
 
@@ -33,6 +35,17 @@ RECURSIVE_TYPES = [
     ("serving.models.model", "serving.recommending.recommender"),
 ]
 """The imports that are allowed to close a cycle."""
+AREAS = ("cluster", "data", "governance", "models", "monitoring", "projects", "serving")
+COLLECTED_PARTS = [
+    # The Python API and the control API collect a part from each subject, and also provide what
+    # those parts build on.
+    ("app.*.commands*", "app.client.*"),
+    ("app.*.client", "app.client.*"),
+    ("app.*.routes", "app.api.routing.*"),
+    ("app.cluster.lifecycle.service.*", "app.api.*"),
+    # The single writer applies the subjects' pure decisions inside its transaction.
+    ("app.control.*", "app.*.policy.*"),
+]
 
 
 @pytest.fixture(scope="module")
@@ -47,8 +60,8 @@ def imports(modules: list[Any]) -> list[Import]:
     ]
 
 
-def without_recursive_types(imports: list[Import]) -> list[Import]:
-    for pattern in RECURSIVE_TYPES:
+def without(imports: list[Import], patterns: list[Import]) -> list[Import]:
+    for pattern in patterns:
         others = [each for each in imports if not all(map(fnmatchcase, each, pattern))]
         assert others != imports, f"{pattern} is no longer needed"
         imports = others
@@ -76,11 +89,47 @@ def between_siblings(imports: Iterable[Import], package: str) -> Iterable[Import
 
 
 def test_modules_form_no_cycle(imports: list[Import]) -> None:
-    assert find_cycle(without_recursive_types(imports)) == []
+    assert find_cycle(without(imports, RECURSIVE_TYPES)) == []
 
 
 def test_folders_of_features_form_no_cycle_at_any_depth(imports: list[Import]) -> None:
-    assert find_cycle(between_siblings(without_recursive_types(imports), "features")) == []
+    assert find_cycle(between_siblings(without(imports, RECURSIVE_TYPES), "features")) == []
+
+
+def folder_in_app(module: str) -> str:
+    """Returns the subject, or the folder of the foundation."""
+    parts = module.split(".")
+    return ".".join(parts[1 : 3 if parts[1] in AREAS else 2])
+
+
+@pytest.fixture(scope="module")
+def app_imports(modules: list[Any]) -> list[Import]:
+    """The imports between the folders of app, followed through the subjects' ``__init__.py``."""
+    origins = {
+        f"{module.name}.{name}": f"{origin}.{name}"
+        for module in modules
+        if module.path.endswith("/__init__.py")
+        for name, origin in exported_names(module.text.encode(), module.name).items()
+    }
+    pairs = [
+        (module.name.removeprefix("tondo."), origins.get(name, name).removeprefix("tondo."))
+        for module in modules
+        if module.name.startswith("tondo.app.")
+        for name in module.imported_names()
+        if name.startswith("tondo.app.")
+    ]
+    return [(a, b) for a, b in pairs if folder_in_app(a) != folder_in_app(b)]
+
+
+def test_folders_of_app_form_no_cycle(app_imports: list[Import]) -> None:
+    checked = without(app_imports, COLLECTED_PARTS)
+    assert find_cycle((folder_in_app(a), folder_in_app(b)) for a, b in checked) == []
+
+
+def test_policies_and_results_import_no_service(app_imports: list[Import]) -> None:
+    pure = [(a, b) for a, b in app_imports if {"policy", "results"} & set(a.split("."))]
+    assert pure
+    assert [(a, b) for a, b in pure if "service" in b.split(".")] == []
 
 
 def test_imports_for_types_follow_the_layers_of_features(root: Path, imports: list[Import]) -> None:

@@ -32,7 +32,7 @@ def loaded_modules(root: Path, code: str, candidates: list[str]) -> list[str]:
 
 def test_a_command_does_not_load_the_gateway_or_the_file_readers(root: Path) -> None:
     """The audit log and the quotas are part of each command, and must stay cheap to import."""
-    modules = "tondo.app.cli, tondo.app.client.local, tondo.app.projects.operations"
+    modules = "tondo.app.cli, tondo.app.client.local, tondo.app.projects.apply.operations"
     assert loaded_modules(root, f"import {modules}", UNWANTED) == []
 
 
@@ -41,13 +41,13 @@ def test_up_launches_ray_before_its_large_imports(
 ) -> None:
     """They then run on another core while the head starts."""
     monkeypatch.setenv("HOME", str(tmp_path))
-    code = "from tondo.app.cluster.service import head, starting; head.ensure_token()"
+    code = "from tondo.app.cluster.lifecycle.service import head, starting; head.ensure_token()"
     assert loaded_modules(root, code, ["ray", "pandas", "fastapi", "pyiceberg"]) == []
 
 
 def test_up_does_not_load_the_routes_or_the_lake(root: Path) -> None:
     """Nor do the control actor and the predictors, whose code it imports."""
-    code = "import tondo.app.api.on_ray, tondo.app.cluster.service.loop.on_ray"
+    code = "import tondo.app.api.on_ray, tondo.app.cluster.lifecycle.service.loop.on_ray"
     unwanted = ["tondo.app.api.application", "pyiceberg", "sqlalchemy", "ray.data", "ray.train"]
     assert loaded_modules(root, code, unwanted) == []
 
@@ -56,7 +56,7 @@ def test_the_prediction_writer_starts_without_serve_or_the_lake(root: Path, tmp_
     """It starts at the same time as the predictors, and has nothing to write yet."""
     code = f"""
 import tondo.actors.online.prediction_writer
-from tondo.app.cluster.service.actor_factories import open_predictions
+from tondo.app.cluster.lifecycle.service.actor_factories import open_predictions
 open_predictions({str(tmp_path)!r})
 """
     assert loaded_modules(root, code, ["ray.serve", "pyiceberg"]) == []

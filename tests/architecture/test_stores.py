@@ -20,9 +20,9 @@ OWN_PLACES = (
     *(f"features/stream/{name}/" for name in EVENT_LOGS),
 )
 OTHER_MEANINGS = {
-    "app/capacity/service/nodes.py": {"cassandra", "kafka", "redis"},  # kinds of machine
-    "app/capacity/service/prices.py": {"cassandra", "kafka", "redis"},
-    "app/diagnostics/service/doctor.py": {"redis"},  # the module, for Ray's own server
+    "app/cluster/capacity/service/nodes.py": {"cassandra", "kafka", "redis"},  # kinds of machine
+    "app/cluster/capacity/service/prices.py": {"cassandra", "kafka", "redis"},
+    "app/monitoring/diagnostics/service/doctor.py": {"redis"},  # the module, for Ray's own server
     "app/installation/libraries.py": {"redis"},  # the module, for the shared cache
     "features/stream/topics/conversion.py": {"kafka"},  # a column of external topics
     "features/system/extras.py": {"cassandra", "kafka", "redis"},  # modules and extras

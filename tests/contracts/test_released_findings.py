@@ -11,7 +11,7 @@ import pytest
 from tests.support.app.released_home import unpacked
 from tests.support.findings.texts import finding_texts
 from tondo.app.installation.compose import open_platform
-from tondo.app.runs.service.runs import load_training_result
+from tondo.app.models.runs.service.runs import load_training_result
 from tondo.training.evaluation_page.rendering import render
 
 pytestmark = [pytest.mark.thorough, pytest.mark.xdist_group("released homes")]

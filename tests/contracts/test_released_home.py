@@ -17,11 +17,11 @@ import pytest
 from tests.support.app.released_answers import ANSWERS, check_holds
 from tests.support.app.released_home import unpacked
 from tests.support.genai_gateway.gateway_world import ask
-from tondo.app.cluster.service.replica import create_replica
+from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.gateway_home import LlmHome
-from tondo.app.llm.service.assembly import create_gateway_app
-from tondo.app.llm.service.ledger import read_balances
+from tondo.app.serving.llm.service.assembly import create_gateway_app
+from tondo.app.serving.llm.service.ledger import read_balances
 from tondo.features.testing import ManualClock
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.money.sqlite import SqliteLedger

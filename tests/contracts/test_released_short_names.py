@@ -12,10 +12,10 @@ import pytest
 
 from tests.support.app.released_home import unpacked, write_full_names
 from tondo.app.installation.compose import open_platform
-from tondo.app.models.service.rebuild import restore_run_inputs
-from tondo.app.runs.service.model_files import copy_to_run, load_project_model
-from tondo.app.runs.service.request import RunRequest
-from tondo.app.runs.service.training import run_in_process
+from tondo.app.models.registry.service.rebuild import restore_run_inputs
+from tondo.app.models.runs.service.model_files import copy_to_run, load_project_model
+from tondo.app.models.runs.service.request import RunRequest
+from tondo.app.models.runs.service.training import run_in_process
 
 pytestmark = [pytest.mark.thorough, pytest.mark.xdist_group("released homes")]
 HINT = "Write tondo.features for features."

@@ -24,11 +24,11 @@ import json, sys
 from ray import serve
 from tests.support.app.gateway_traffic import COMPLETION
 from tondo.app.access.keys import ensure_operator_key
-from tondo.app.cluster.service.loop.on_ray import start_serve
-from tondo.app.cluster.service.up import _join_cluster
+from tondo.app.cluster.lifecycle.service.loop.on_ray import start_serve
+from tondo.app.cluster.lifecycle.service.up import _join_cluster
 from tondo.app.installation import compose, gateway_home, other_nodes, services
-from tondo.app.llm.service import assembly, keys, propagation, upkeep
-from tondo.app.llm.service.hosting import relay
+from tondo.app.serving.llm.service import assembly, keys, propagation, upkeep
+from tondo.app.serving.llm.service.hosting import relay
 from tondo.genai_gateway.hosting import routes, spec
 from tondo.genai_gateway.prompts import readers
 

@@ -164,7 +164,7 @@ def test_the_second_region_takes_over_and_the_first_cannot_write(record_property
 def has_standby_copy(region, path):
     """Whether the copy of the home in the object storage has a file, and the follower's key."""
     script = f"""python -c '
-from tondo.app.backup.service import standby
+from tondo.app.cluster.backup.service import standby
 from tondo.app.installation.compose import open_platform
 storage = standby._standby_storage(open_platform().settings)
 for name in standby.list_remote_backups(storage)[-1:]:

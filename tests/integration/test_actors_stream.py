@@ -19,17 +19,17 @@ from tests.support.features.pings import heads, ping, ping_view, published, undi
 from tondo.actors.online.event_writer import start_event_writer
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
-from tondo.app.data.service.online import land_stream, materialize, read_online_features
-from tondo.app.data.service.stream_ingest import ingest_stream
+from tondo.app.data.features.service.online import land_stream, materialize, read_online_features
+from tondo.app.data.features.service.stream_ingest import ingest_stream
+from tondo.app.data.streams.service.event_intake import EventWriter
+from tondo.app.data.streams.service.processors import current_node_id, start_worker
+from tondo.app.data.streams.service.workers import StreamWorkers
 from tondo.app.errors import Unavailable
 from tondo.app.installation import actor_calls
 from tondo.app.installation.actor_names import EVENT_WRITER_NAME, stream_actor_name
 from tondo.app.installation.cluster import Cluster, actor_names, write_cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.streams.service.event_intake import EventWriter
-from tondo.app.streams.service.processors import current_node_id, start_worker
-from tondo.app.streams.service.workers import StreamWorkers
 from tondo.features import FeatureView, col, count
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import HOUR

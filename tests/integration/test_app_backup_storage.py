@@ -13,8 +13,8 @@ from tests.servers.storage import StorageServer
 from tests.support.app.backup import labels, shop
 from tests.support.app.erasure_fixtures import ERASE, before, platform
 from tests.support.app.erasure_world import KEY, held
-from tondo.app.backup.service.copying import read_digests
-from tondo.app.backup.service.object_storage import download_backup
+from tondo.app.cluster.backup.service.copying import read_digests
+from tondo.app.cluster.backup.service.object_storage import download_backup
 from tondo.app.installation.compose import Platform
 from tondo.features.system.storage import open_storage
 

@@ -13,7 +13,7 @@ from ray.job_submission import JobSubmissionClient
 from ray.util.state.api import StateApiClient
 
 from tests.support.app.job_identity import World, world
-from tondo.app.audit.service.log import list_changes
+from tondo.app.governance.audit.service.log import list_changes
 from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.submitters import JOBS_ADDRESS_VARIABLE, current_submitter
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from tests.servers.redis import redis_server
-from tondo.app.diagnostics.service.ray_state import check_ray_redis, single_head_hint
 from tondo.app.errors import SettingsError
 from tondo.app.installation.node_environment import head_environment
 from tondo.app.installation.settings import load_settings
+from tondo.app.monitoring.diagnostics.service.ray_state import check_ray_redis, single_head_hint
 
 pytestmark = [pytest.mark.thorough, pytest.mark.redis]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.servers.storage import StorageServer
-from tondo.app.backup.service.standby import (
+from tondo.app.cluster.backup.service.standby import (
     StandbyReplicator,
     is_standby_enabled,
     promote_to_primary,

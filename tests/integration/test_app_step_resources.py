@@ -11,10 +11,10 @@ import ray
 from tests.support.training.learnable_flights import flights_model, flights_plan, write_flights
 from tondo.app.errors import BadInput
 from tondo.app.installation.home import Home
-from tondo.app.projects.service.loading.paths import load_model
-from tondo.app.runs.service.cluster_fit import check_schedulable
-from tondo.app.runs.service.isolated_steps import IsolatedStepRunner
-from tondo.app.runs.service.on_workers.driver import WorkerExecutor
+from tondo.app.models.runs.service.cluster_fit import check_schedulable
+from tondo.app.models.runs.service.isolated_steps import IsolatedStepRunner
+from tondo.app.models.runs.service.on_workers.driver import WorkerExecutor
+from tondo.app.projects.apply.service.loading.paths import load_model
 from tondo.features import minutes
 from tondo.features.on_ray.capacity import read_capacity
 from tondo.features.system.compute_time import total_worker_time

@@ -25,8 +25,8 @@ from tests.support.training import made_packages
 from tests.unit.conftest import Exporter
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
-from tondo.app.cluster.service.replica import create_replica
-from tondo.app.data.service.prediction_table import LakePredictions
+from tondo.app.cluster.lifecycle.service.replica import create_replica
+from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import open_platform
 from tondo.features.durations import HOUR
 from tondo.features.offline.iceberg import IcebergLake

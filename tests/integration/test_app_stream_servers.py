@@ -12,11 +12,11 @@ import redis
 from tests.servers.redis import redis_server
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
-from tondo.app.data.service.stream_ingest import ingest_stream
+from tondo.app.data.features.service.stream_ingest import ingest_stream
+from tondo.app.data.streams.service.event_intake import EventIntake
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.streams.service.event_intake import EventIntake
 from tondo.features import Source
 from tondo.features.stream.kafka import log as kafka_log
 

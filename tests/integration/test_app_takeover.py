@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.app.installation import wait_until
 from tondo.app.catalog.store import Catalog
-from tondo.app.cluster.service.takeover.protocol import Successor, hand_over
+from tondo.app.cluster.lifecycle.service.takeover.protocol import Successor, hand_over
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.installation.postgres import PostgresSchema
 from tondo.app.installation.settings import StateSettings

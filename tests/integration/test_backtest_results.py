@@ -19,7 +19,7 @@ from sklearn.metrics import roc_auc_score
 from tests.support.app.backtest_shop import DELAYED, FAMILY, BacktestShop, digests, sale_rows
 from tests.support.app.labeled_shop import day
 from tests.support.findings.texts import finding_texts
-from tondo.app.starter.service.templates import create_project
+from tondo.app.projects.starter.service.templates import create_project
 
 pytestmark = pytest.mark.thorough
 _SKLEARN = """

@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.app.bookshop import BY_TOWERS, FAMILY, TOWERS, Bookshop, day, tables
 from tondo.app.errors import BadInput, Conflict, DamagedData, DefinitionError
-from tondo.app.models.service.rebuild import rebuild
+from tondo.app.models.registry.service.rebuild import rebuild
 from tondo.features import count, days, ref
 from tondo.training import Candidates, CanvasModel, Label, Nearest, RollingSplit, Spine
 from tondo.training.package.manifest import parse_manifest

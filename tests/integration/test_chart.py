@@ -20,8 +20,8 @@ from tests.servers.kubernetes import Kubernetes, kubernetes_server
 from tests.support.app.installation import wait_until
 from tests.support.app.pods import CHART, Pod, await_pods, chart_pods, create_namespace
 from tests.support.paths import ROOT
-from tondo.app.cluster.service.kubernetes.chart import read_values, render_chart
-from tondo.app.cluster.service.kubernetes.export import export
+from tondo.app.cluster.lifecycle.service.kubernetes.chart import read_values, render_chart
+from tondo.app.cluster.lifecycle.service.kubernetes.export import export
 from tondo.app.installation.settings import load_settings
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(900)]

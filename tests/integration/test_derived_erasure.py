@@ -27,11 +27,11 @@ from tests.support.app.derived_shop import (
 )
 from tests.support.app.lineage_shop import LineageShop
 from tondo.app.client.local import local_store
-from tondo.app.data.service import lake as lake_service
-from tondo.app.data.service.origins import RowLineage, origin_summary_entry, record_origin
-from tondo.app.derived.service.table_run import TableRun, derive_table
-from tondo.app.erasure.service import job
+from tondo.app.data.derived.service.table_run import TableRun, derive_table
+from tondo.app.data.features.service import lake as lake_service
+from tondo.app.data.features.service.origins import RowLineage, origin_summary_entry, record_origin
 from tondo.app.errors import Conflict
+from tondo.app.governance.erasure.service import job
 from tondo.app.installation.compose import open_platform
 from tondo.features.durations import DAY, SECOND
 from tondo.features.offline.lake import TableSpec

@@ -7,8 +7,8 @@ import orjson
 import pytest
 
 from tests.support.app.derived_shop import DerivedShop, order_lines
-from tondo.app.derived.service import ray_job
-from tondo.app.derived.service.table_run import TableRun
+from tondo.app.data.derived.service import ray_job
+from tondo.app.data.derived.service.table_run import TableRun
 from tondo.app.installation.jobs import files
 from tondo.features.findings.reporting import FindingError
 from tondo.features.offline.tables.derived_state import read_state

@@ -25,24 +25,24 @@ from tests.support.app.derived_shop import (
     write_project,
 )
 from tests.support.findings.texts import finding_texts
-from tondo.app.alerts.service.automation_alerts import refresh_alerts
 from tondo.app.api.application import build_app
-from tondo.app.automation.service.backlogs import Backlogs
-from tondo.app.automation.service.external_changes import ExternalChanges
-from tondo.app.automation.service.refresh_schedules import DERIVED_TABLES, RefreshScheduler
 from tondo.app.client.transport import as_documents
-from tondo.app.data.service import lake as lake_service
-from tondo.app.data.service.large_work import create_join
-from tondo.app.derived.service.ray_job import derive_in_job, job_folders
-from tondo.app.derived.service.table_run import TableRun
+from tondo.app.data.derived.service.ray_job import derive_in_job, job_folders
+from tondo.app.data.derived.service.table_run import TableRun
+from tondo.app.data.features.service import lake as lake_service
+from tondo.app.data.features.service.large_work import create_join
+from tondo.app.data.streams.service.event_sources import require_stream
 from tondo.app.errors import Conflict, NotFound, QuotaUsedUp, TondoError
 from tondo.app.installation import entry_point
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.outcomes import JobOutcome
 from tondo.app.installation.table_owners import predictions_table
-from tondo.app.projects.service.loading.paths import load_path
-from tondo.app.streams.service.event_sources import require_stream
+from tondo.app.models.automation.service.backlogs import Backlogs
+from tondo.app.models.automation.service.external_changes import ExternalChanges
+from tondo.app.models.automation.service.refresh_schedules import DERIVED_TABLES, RefreshScheduler
+from tondo.app.monitoring.alerts.service.automation_alerts import refresh_alerts
+from tondo.app.projects.apply.service.loading.paths import load_path
 from tondo.features.definitions.library import resolve
 from tondo.features.derived.leaks.report import LeakFound
 from tondo.features.durations import DAY, MINUTE

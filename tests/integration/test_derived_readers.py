@@ -16,19 +16,19 @@ from tests.support.findings.texts import finding_texts
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.console.pages import _derivation
 from tondo.app.catalog.changes import Put
-from tondo.app.data.service.datasets import RowSelection, plan_scan
-from tondo.app.data.service.derived_state import (
+from tondo.app.data.derived.service.deriving import derive_with_upstream
+from tondo.app.data.discovery.operations import redact_consumers
+from tondo.app.data.features.service.datasets import RowSelection, plan_scan
+from tondo.app.data.features.service.derived_state import (
     derived_table_warnings,
     describe_state,
     stored_source,
 )
-from tondo.app.data.service.draft_sources import DraftSources
-from tondo.app.derived.service.deriving import derive_with_upstream
-from tondo.app.discovery.operations import redact_consumers
+from tondo.app.data.features.service.draft_sources import DraftSources
+from tondo.app.data.streams.service.held_views import report_held_views
 from tondo.app.errors import Conflict, TondoError
 from tondo.app.installation.actor_names import stream_actor_name
 from tondo.app.operations.change_permissions import ChangePermissions
-from tondo.app.streams.service.held_views import report_held_views
 from tondo.features.derived.check_state import state_after_run
 from tondo.features.derived.leaks.report import LeakReport
 from tondo.features.durations import DAY, MINUTE

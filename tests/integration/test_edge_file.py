@@ -18,12 +18,12 @@ import tondo
 from tests.support.app.edge_shop import ROWS, EdgeShop, comparable, flip_bit, rewrite_zip
 from tests.support.app.replay_shop import FAMILY, orders
 from tondo.app.access.roles import Identity, Role
-from tondo.app.edge.service.embedded import LocalModel
-from tondo.app.edge.service.frames import _read_fields, with_predictions
-from tondo.app.edge.service.model_file import ModelFile
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound, TondoError, Usage
-from tondo.app.models.service.exchange import export_version
-from tondo.app.models.service.exported_features import FeatureChoice, _select_entities
+from tondo.app.models.registry.service.exchange import export_version
+from tondo.app.models.registry.service.exported_features import FeatureChoice, _select_entities
+from tondo.app.serving.edge.service.embedded import LocalModel
+from tondo.app.serving.edge.service.frames import _read_fields, with_predictions
+from tondo.app.serving.edge.service.model_file import ModelFile
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import DAY, HOUR
 from tondo.features.reading.format import Format

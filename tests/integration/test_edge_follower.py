@@ -21,18 +21,18 @@ from tests.support.app.edge_shop import (
 )
 from tests.support.app.follower_world import LOG, World
 from tests.support.app.replay_shop import FAMILY
-from tondo.app.alerts.service.follower_alerts import follower_alerts
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.version_checks import TENSOR_USE, record_tensor_use, tensor_use
-from tondo.app.edge.service.following import follower as follower_module
-from tondo.app.edge.service.following import record as record_module
-from tondo.app.edge.service.following.features import CopiedFeatures
-from tondo.app.edge.service.following.updates import Updater
-from tondo.app.erasure.service.proof import read_proofs
-from tondo.app.erasure.service.requests import accept_request, list_erasures
-from tondo.app.erasure.service.scope import compute_scope
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
+from tondo.app.governance.erasure.service.proof import read_proofs
+from tondo.app.governance.erasure.service.requests import accept_request, list_erasures
+from tondo.app.governance.erasure.service.scope import compute_scope
 from tondo.app.installation.follower_registry import FollowerRegistry
+from tondo.app.monitoring.alerts.service.follower_alerts import follower_alerts
+from tondo.app.serving.edge.service.following import follower as follower_module
+from tondo.app.serving.edge.service.following import record as record_module
+from tondo.app.serving.edge.service.following.features import CopiedFeatures
+from tondo.app.serving.edge.service.following.updates import Updater
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.errors import Unavailable
 from tondo.features.offline.tables.maintenance import RetentionPlan

@@ -12,14 +12,14 @@ from deltalake import DeltaTable
 
 from tests.conftest import Tondo
 from tests.support.app.external_shop import ExternalShop
-from tondo.app.alerts.service.automation_alerts import refresh_alerts
-from tondo.app.automation.service.backlogs import Backlogs
-from tondo.app.automation.service.external_changes import ExternalChanges
-from tondo.app.automation.service.refresh_schedules import DERIVED_TABLES, RefreshScheduler
 from tondo.app.client.local import local_store
-from tondo.app.data.service.derived_state import behind_reason
+from tondo.app.data.features.service.derived_state import behind_reason
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.jobs.outcomes import JobOutcome
+from tondo.app.models.automation.service.backlogs import Backlogs
+from tondo.app.models.automation.service.external_changes import ExternalChanges
+from tondo.app.models.automation.service.refresh_schedules import DERIVED_TABLES, RefreshScheduler
+from tondo.app.monitoring.alerts.service.automation_alerts import refresh_alerts
 from tondo.features import Iceberg, Source
 from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.errors import Unavailable

@@ -21,13 +21,13 @@ from tests.support.features.online_promises import VIEW as VIEW_ID
 from tests.support.features.online_redis import wait_for
 from tests.unit.conftest import Exporter
 from tondo.actors.online.feature_cache import CachePool, start_feature_cache
-from tondo.app.cluster.service.actor_factories import build_cache
-from tondo.app.cluster.service.replica import create_replica
-from tondo.app.data.service.online import materialize
-from tondo.app.diagnostics.service.doctor import run_doctor_checks
-from tondo.app.erasure.service.job import erase, parse_subject
+from tondo.app.cluster.lifecycle.service.actor_factories import build_cache
+from tondo.app.cluster.lifecycle.service.replica import create_replica
+from tondo.app.data.features.service.online import materialize
+from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.installation.actor_names import cache_actor_names
 from tondo.app.installation.compose import Platform
+from tondo.app.monitoring.diagnostics.service.doctor import run_doctor_checks
 from tondo.features.definitions.serial import to_data
 from tondo.features.durations import SECOND
 from tondo.features.system.clock import SystemClock

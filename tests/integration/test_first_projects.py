@@ -25,8 +25,8 @@ from sklearn.pipeline import Pipeline, make_pipeline
 from sklearn.preprocessing import OneHotEncoder, StandardScaler
 
 import tondo
-from tondo.app.projects.service.loading.paths import load_model
-from tondo.app.starter.service.from_tables import create_from_tables
+from tondo.app.projects.apply.service.loading.paths import load_model
+from tondo.app.projects.starter.service.from_tables import create_from_tables
 from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
 from tondo.training import RandomSplit, TimeSplit, load_training_set

@@ -11,9 +11,9 @@ from starlette.testclient import TestClient
 from tests.support.app.edge_shop import ROWS, EdgeShop
 from tests.support.app.follower_world import World
 from tests.support.app.released_home import unpacked
-from tondo.app.edge.service.following import follower as follower_module
-from tondo.app.edge.service.following.record import RecordFile
-from tondo.app.erasure.service.followers import lease_ends
+from tondo.app.governance.erasure.service.followers import lease_ends
+from tondo.app.serving.edge.service.following import follower as follower_module
+from tondo.app.serving.edge.service.following.record import RecordFile
 from tondo.app.times import parse_time
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.serving.rpc import OPERATIONS

@@ -25,20 +25,20 @@ from tests.servers.storage import StorageServer
 from tests.support.app.gateway_traffic import CALL_USD, CHAT, SECRET_ENV, mock_provider
 from tests.support.genai_gateway.gateway_world import ask
 from tests.support.genai_gateway.ledger import Both, World
-from tondo.app.audit.operations import verify_audit
-from tondo.app.backup.service.create import back_up
-from tondo.app.backup.service.standby import StandbyReplicator, promote_to_primary
+from tondo.app.cluster.backup.service.create import back_up
+from tondo.app.cluster.backup.service.standby import StandbyReplicator, promote_to_primary
 from tondo.app.errors import Unavailable
+from tondo.app.governance.audit.operations import verify_audit
 from tondo.app.installation import gateway_audit
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.installation.settings import load_settings
-from tondo.app.llm.service.assembly import create_gateway_app, write_default_config
-from tondo.app.llm.service.audit_spool import AuditSpool
-from tondo.app.llm.service.keys import LlmKeyFile
-from tondo.app.llm.service.ledger import open_server_ledger, read_balances
-from tondo.app.llm.service.postgres_ledger import PostgresLedger
-from tondo.app.llm.service.spending import summarize_costs
+from tondo.app.serving.llm.service.assembly import create_gateway_app, write_default_config
+from tondo.app.serving.llm.service.audit_spool import AuditSpool
+from tondo.app.serving.llm.service.keys import LlmKeyFile
+from tondo.app.serving.llm.service.ledger import open_server_ledger, read_balances
+from tondo.app.serving.llm.service.postgres_ledger import PostgresLedger
+from tondo.app.serving.llm.service.spending import summarize_costs
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.money.allowance import Allowance
 from tondo.genai_gateway.money.ledger import Ledger, Meter

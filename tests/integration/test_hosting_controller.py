@@ -11,10 +11,10 @@ import pytest
 from tests.support.app.language_desk import FAMILY, LanguageDesk
 from tondo.app.errors import Conflict
 from tondo.app.installation.gateway_home import LlmHome
-from tondo.app.llm.service.hosting import gateway_facts
-from tondo.app.llm.service.hosting.controller import HostingController
-from tondo.app.llm.service.hosting.port import ServerObservation
-from tondo.app.llm.service.prompt_features import AdapterServices
+from tondo.app.serving.llm.service.hosting import gateway_facts
+from tondo.app.serving.llm.service.hosting.controller import HostingController
+from tondo.app.serving.llm.service.hosting.port import ServerObservation
+from tondo.app.serving.llm.service.prompt_features import AdapterServices
 from tondo.features.definitions.decoding import from_data
 from tondo.features.durations import MINUTE
 from tondo.genai_gateway.hosting.spec import HostingError

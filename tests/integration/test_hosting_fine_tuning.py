@@ -17,8 +17,8 @@ import transformers
 from tests.support.app.language_desk import FAMILY, LanguageDesk, tickets
 from tests.support.findings.texts import finding_texts
 from tests.support.tiny_models import save_tiny_model
-from tondo.app.erasure.service import job as erasure
 from tondo.app.errors import BadInput, DefinitionError, TondoError
+from tondo.app.governance.erasure.service import job as erasure
 from tondo.genai_gateway.prompts.template import read_template
 from tondo.training.language import network
 from tondo.training.language.package import read_adapter_manifest

@@ -13,7 +13,7 @@ from sklearn.metrics import roc_auc_score
 import tondo
 from tests.support.findings.texts import finding_texts
 from tests.support.training.trained import tried_here
-from tondo.app.runs.commands.training import format_training_result
+from tondo.app.models.runs.commands.training import format_training_result
 from tondo.features.errors import TondoError
 
 pytestmark = pytest.mark.thorough

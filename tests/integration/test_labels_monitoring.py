@@ -23,10 +23,10 @@ from tests.support.training.learnable_flights import START
 from tests.unit.conftest import DEPLOYMENT
 from tondo.app.api.application import build_app
 from tondo.app.api.console.rendering import CONSOLE_PATH
-from tondo.app.automation.service.periodic_tasks import RolloutCheckScheduler
-from tondo.app.deployments.service.rollout_outcomes import compare_outcomes
 from tondo.app.installation.compose import Platform
-from tondo.app.monitoring.service.outcomes import load_live_model
+from tondo.app.models.automation.service.periodic_tasks import RolloutCheckScheduler
+from tondo.app.monitoring.quality.service.outcomes import load_live_model
+from tondo.app.serving.deployments.service.rollout_outcomes import compare_outcomes
 from tondo.app.times import format_time
 from tondo.features.durations import DAY, HOUR
 from tondo.features.testing import ManualClock

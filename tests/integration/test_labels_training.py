@@ -23,17 +23,17 @@ from tests.support.app.labeled_shop import (
 from tests.support.findings.texts import finding_texts
 from tondo import open as open_store
 from tondo.app.access.roles import Identity, Role
-from tondo.app.automation.service.backfill import plan_backfill
-from tondo.app.automation.service.external_changes import ExternalChanges
-from tondo.app.automation.service.schedules import TrainingScheduler
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.run_status import build_run_status
 from tondo.app.catalog.store import Catalog
-from tondo.app.data.service.lake import referenced_snapshots
+from tondo.app.data.features.service.lake import referenced_snapshots
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import open_platform
-from tondo.app.models.service.active_entities import select_active_entities
-from tondo.app.projects.service.permissions import resolve_resources
+from tondo.app.models.automation.service.backfill import plan_backfill
+from tondo.app.models.automation.service.external_changes import ExternalChanges
+from tondo.app.models.automation.service.schedules import TrainingScheduler
+from tondo.app.models.registry.service.active_entities import select_active_entities
+from tondo.app.projects.apply.service.permissions import resolve_resources
 from tondo.features.offline.lake import TableSpec
 from tondo.features.values.timestamps import to_epoch_micros
 from tondo.serving.errors import Forbidden

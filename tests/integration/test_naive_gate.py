@@ -14,7 +14,7 @@ from tests.support.findings.texts import finding_texts
 from tondo.app.client.local import local_store
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.runs.commands.training import format_training_result
+from tondo.app.models.runs.commands.training import format_training_result
 
 pytestmark = pytest.mark.thorough
 _DAYS, _SITES = 200, 12

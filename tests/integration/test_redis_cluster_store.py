@@ -31,9 +31,9 @@ from tests.support.features.redis_parts import RedisPartsContract
 from tests.support.features.redis_traffic import ENTITIES, Traffic
 from tests.support.features.refresh_contract import RefreshContract
 from tests.support.features.refresh_kills import check_kills
-from tondo.app.diagnostics.service import doctor
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
+from tondo.app.monitoring.diagnostics.service import doctor
 from tondo.features.errors import BadInput, DamagedData, Unavailable
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.redis import RedisOptions, RedisStore, connect

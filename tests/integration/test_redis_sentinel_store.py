@@ -17,7 +17,7 @@ from tests.support.features.redis_parts import RedisPartsContract
 from tests.support.features.redis_traffic import Traffic
 from tests.support.features.refresh_contract import RefreshContract
 from tests.support.features.refresh_kills import check_kills
-from tondo.app.llm.service.ledger import redis_ledger_config
+from tondo.app.serving.llm.service.ledger import redis_ledger_config
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online.redis import RedisOptions, RedisStore, connect
 from tondo.features.online.store import Head

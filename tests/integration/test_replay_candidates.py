@@ -15,9 +15,9 @@ import xgboost
 from tests.support.app.replay_shop import FAMILY, START, ReplayShop, orders
 from tondo.app.cli import run
 from tondo.app.errors import BadInput, Conflict, NotFound, Usage
-from tondo.app.replay.service import parts
-from tondo.app.replay.service.reports.text import format_markdown
-from tondo.app.replay.service.scoring import load_version
+from tondo.app.serving.replay.service import parts
+from tondo.app.serving.replay.service.reports.text import format_markdown
+from tondo.app.serving.replay.service.scoring import load_version
 from tondo.features.durations import DAY
 from tondo.features.online.position_join import join
 

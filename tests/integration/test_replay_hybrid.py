@@ -7,9 +7,9 @@ import pytest
 from tests.support.app.replay_shop import FAMILY, ReplayShop, orders
 from tests.support.features.changing_tables import ChangingDelta
 from tondo import features as f
-from tondo.app.erasure.service.job import erase
 from tondo.app.errors import BadInput, TondoError
-from tondo.app.monitoring.service.served_check import get_prediction_record
+from tondo.app.governance.erasure.service.job import erase
+from tondo.app.monitoring.quality.service.served_check import get_prediction_record
 from tondo.features.definitions.subject import Subject
 from tondo.features.durations import DAY
 from tondo.features.offline.events import open_event_table

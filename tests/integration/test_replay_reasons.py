@@ -12,12 +12,12 @@ import pytest
 from tests.support.app.replay_shop import FAMILY, FILES, ReplayShop, orders
 from tondo.app.access.roles import Identity, Role
 from tondo.app.client.transport import as_documents
-from tondo.app.erasure.service.job import erase
 from tondo.app.errors import NotFound
-from tondo.app.projects.service.sending import pack_project
-from tondo.app.replay import operations
-from tondo.app.replay.service.model_summary import summarize_models
-from tondo.app.replay.service.scoring import load_version
+from tondo.app.governance.erasure.service.job import erase
+from tondo.app.projects.apply.service.sending import pack_project
+from tondo.app.serving.replay import operations
+from tondo.app.serving.replay.service.model_summary import summarize_models
+from tondo.app.serving.replay.service.scoring import load_version
 from tondo.features.definitions.subject import Subject
 from tondo.features.system.progress import ignore_progress
 from tondo.serving.errors import Forbidden

@@ -32,12 +32,12 @@ from tests.support.app.bookshop import (
 from tests.support.app.installation import assert_eventually
 from tests.support.app.live_labels import start_experiment
 from tests.support.asgi_client import replies
-from tondo.app.cluster.service.replica import create_replica
-from tondo.app.data.service.prediction_table import LakePredictions
-from tondo.app.monitoring.service.input_ledger import InputLedger
-from tondo.app.monitoring.service.live_quality import EvaluationPeriod, read_prediction_logs
-from tondo.app.monitoring.service.outcome_versions import log_outcomes
-from tondo.app.monitoring.service.outcomes import load_live_model
+from tondo.app.cluster.lifecycle.service.replica import create_replica
+from tondo.app.data.features.service.prediction_table import LakePredictions
+from tondo.app.monitoring.quality.service.input_ledger import InputLedger
+from tondo.app.monitoring.quality.service.live_quality import EvaluationPeriod, read_prediction_logs
+from tondo.app.monitoring.quality.service.outcome_versions import log_outcomes
+from tondo.app.monitoring.quality.service.outcomes import load_live_model
 from tondo.features import Entity, ref
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.subject import Subject

@@ -11,12 +11,12 @@ import pytest
 
 from tests.support.app.batch_predictions import platform, spine, version
 from tests.support.training.learnable_flights import flights_library, flights_plan
-from tondo.app.data.service import large_work
-from tondo.app.data.service.ingest import ingest_source
-from tondo.app.data.service.retrieval import JoinOptions, join
+from tondo.app.data.features.service import large_work
+from tondo.app.data.features.service.ingest import ingest_source
+from tondo.app.data.features.service.retrieval import JoinOptions, join
 from tondo.app.installation.cluster import Cluster, write_cluster
 from tondo.app.installation.compose import Platform
-from tondo.app.models.service.batch_predictions import predict_rows
+from tondo.app.models.registry.service.batch_predictions import predict_rows
 from tondo.features.offline import outputs
 from tondo.features.system.storage import Storage
 from tondo.training.gallery import ModelVersion

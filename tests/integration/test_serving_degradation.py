@@ -20,11 +20,11 @@ from tests.support.features.online_commands import installation
 from tests.support.features.online_redis import wait_for
 from tests.unit.conftest import Exporter
 from tondo.app.catalog.resources import make, resource_from_definition
-from tondo.app.cluster.service.replica import create_replica
+from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.control.plan import plan as plan_of
-from tondo.app.data.service.online import materialize
-from tondo.app.data.service.outage_snapshots import is_snapshot_due, take_snapshots
-from tondo.app.erasure.service.job import erase, parse_subject
+from tondo.app.data.features.service.online import materialize
+from tondo.app.data.features.service.outage_snapshots import is_snapshot_due, take_snapshots
+from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import Platform
 from tondo.features import FeatureService
 from tondo.features.definitions.library import Library, resolve

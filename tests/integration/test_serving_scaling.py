@@ -17,7 +17,7 @@ import pytest
 
 from tests.support.app.installation import wait_until
 from tondo.app.access.keys import ensure_operator_key
-from tondo.app.cluster.service.replica import build_replica
+from tondo.app.cluster.lifecycle.service.replica import build_replica
 from tondo.app.installation.compose import platform_at
 from tondo.examples.bench.synthetic_replicas import write_installation
 from tondo.features.durations import SECOND

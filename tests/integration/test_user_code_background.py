@@ -15,13 +15,13 @@ from tests.support.findings.texts import finding_texts
 from tests.support.logged import logged
 from tests.unit.conftest import create_table
 from tondo import open as open_store
-from tondo.app.alerts.service.data_alerts import skew_alerts
 from tondo.app.catalog.resources import make, resource_from_definition
 from tondo.app.control.plan import plan
-from tondo.app.data.service.outage_snapshots import take_snapshots
-from tondo.app.erasure.service.job import erase, parse_subject
+from tondo.app.data.features.service.outage_snapshots import take_snapshots
+from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import open_platform
-from tondo.app.monitoring.service.served_check import check_consistency
+from tondo.app.monitoring.alerts.service.data_alerts import skew_alerts
+from tondo.app.monitoring.quality.service.served_check import check_consistency
 from tondo.features.definitions.library import resolve
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.view_ids import view_id

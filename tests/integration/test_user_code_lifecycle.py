@@ -26,10 +26,10 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.errors import DefinitionError
 from tondo.app.installation import entry_point
 from tondo.app.installation.compose import open_platform
-from tondo.app.models.service.exchange import import_version
-from tondo.app.projects.service import sending
-from tondo.app.projects.service.loading.execution import run_file
-from tondo.app.user_code.service.inspection import verify_bundles
+from tondo.app.models.registry.service.exchange import import_version
+from tondo.app.projects.apply.service import sending
+from tondo.app.projects.apply.service.loading.execution import run_file
+from tondo.app.projects.user_code.service.inspection import verify_bundles
 from tondo.features.user_code.listings import open_captured
 from tondo.features.user_code.locations import bundle_folder, captured_bundle, register_store
 from tondo.features.user_code.store import CodeStore

@@ -29,7 +29,7 @@ from tondo.app.client.store import Store
 from tondo.app.client.transport import as_documents
 from tondo.app.errors import AppError, BadInput
 from tondo.app.installation.compose import open_platform
-from tondo.app.projects.service.loading.paths import load_library
+from tondo.app.projects.apply.service.loading.paths import load_library
 
 __all__ = ["cache", "project"]
 pytestmark = pytest.mark.thorough

@@ -10,8 +10,8 @@ import pytest
 import tondo
 import tondo.features as f
 from tests.support.findings.texts import finding_texts
-from tondo.app.projects.service import function_trials
-from tondo.app.projects.service.loading.execution import run_file
+from tondo.app.projects.apply.service import function_trials
+from tondo.app.projects.apply.service.loading.execution import run_file
 from tondo.app.row_values import redact_all_values
 from tondo.features.errors import TondoError
 

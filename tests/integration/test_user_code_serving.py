@@ -22,11 +22,11 @@ import tondo.features as f
 from tests.support.app.installation import wait_until
 from tests.support.serving.tables import ARROW, stream
 from tests.unit.conftest import json_lines
-from tondo.app.cluster.service.replica import create_replica
-from tondo.app.data.service.online import read_online_features
-from tondo.app.diagnostics.commands.logs import _format_message
-from tondo.app.diagnostics.service.log_owners import subject_of_line
+from tondo.app.cluster.lifecycle.service.replica import create_replica
+from tondo.app.data.features.service.online import read_online_features
 from tondo.app.installation.compose import open_platform
+from tondo.app.monitoring.diagnostics.commands.logs import _format_message
+from tondo.app.monitoring.diagnostics.service.log_owners import subject_of_line
 from tondo.examples.bench.synthetic_replicas import write_model
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.serial import to_data
@@ -397,7 +397,7 @@ from unittest.mock import Mock
 
 files = set()
 sys.addaudithook(lambda event, args: event == "exec" and files.add(args[0].co_filename))
-from tondo.app.cluster.service.replica import create_replica
+from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.installation.compose import open_platform
 
 replica = create_replica(open_platform(), Mock())

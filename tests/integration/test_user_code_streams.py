@@ -16,7 +16,7 @@ import tondo.features as f
 from tests.support.app.installation import assert_eventually, wait_until
 from tests.support.features.function_streams import CLICKS, CRASHES, RAISES, USER, Streams, Switch
 from tondo.actors.online.stream_worker import StreamWorker
-from tondo.app.diagnostics.service.log_owners import subject_of_line
+from tondo.app.monitoring.diagnostics.service.log_owners import subject_of_line
 from tondo.features.errors import Conflict
 from tondo.features.online.view_ids import view_id
 from tondo.features.stream.checkpoint import Checkpoint

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from scipy import stats
 
-from tondo.app.experiments.policy.statistics import (
+from tondo.app.serving.experiments.policy.statistics import (
     apply_cuped,
     chi_square_p_value,
     difference_in_means,
@@ -17,14 +17,14 @@ from tondo.app.experiments.policy.statistics import (
     paired_difference,
     unit_means,
 )
-from tondo.app.experiments.service.comparing import (
+from tondo.app.serving.experiments.service.comparing import (
     BETTER,
     INCONCLUSIVE,
     WORSE,
     ArmEffect,
     assess_arm,
 )
-from tondo.app.experiments.service.deciding import allocate_fractions, win_probabilities
+from tondo.app.serving.experiments.service.deciding import allocate_fractions, win_probabilities
 from tondo.examples.bench.experiments import (
     METRIC_SAMPLERS,
     false_alarm_rates,

@@ -16,7 +16,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.conftest import Tondo
-from tondo.app.data.service.load_lock import table_ingest_lock
+from tondo.app.data.features.service.load_lock import table_ingest_lock
 from tondo.app.installation.compose import open_platform
 from tondo.features import DefinitionError, Expect, Source, col
 from tondo.features.definitions.decoding import from_data

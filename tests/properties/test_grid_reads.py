@@ -8,8 +8,8 @@ import pytest
 
 from tests.support.app.lineage_shop import KEYS, LineageShop
 from tondo.app.client.local import local_store
-from tondo.app.edge.service.model_file import ModelFile
 from tondo.app.installation.freshness_file import read_freshness
+from tondo.app.serving.edge.service.model_file import ModelFile
 from tondo.features.durations import HOUR
 from tondo.features.online.freshness import Freshness
 from tondo.features.online.grid_reader import GridReader

@@ -14,8 +14,12 @@ from tests.support.app.live_labels import FAMILY, log_rows, open_shop, payment_r
 from tests.support.training.learnable_flights import START
 from tests.unit.conftest import times
 from tondo.app.installation.compose import Platform
-from tondo.app.monitoring.service.logged_outcomes import LoggedOutcomes, concat_outcomes
-from tondo.app.monitoring.service.outcomes import join_outcomes, load_live_model, request_rows
+from tondo.app.monitoring.quality.service.logged_outcomes import LoggedOutcomes, concat_outcomes
+from tondo.app.monitoring.quality.service.outcomes import (
+    join_outcomes,
+    load_live_model,
+    request_rows,
+)
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.offline.shuffle import spill

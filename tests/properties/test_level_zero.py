@@ -16,12 +16,12 @@ import pytest
 
 import tondo.features as f
 from tondo.app.client.local import local_store
-from tondo.app.cluster.service.replica import create_replica
-from tondo.app.data.service.view_freshness import publish_freshness
-from tondo.app.edge.service.embedded import LocalModel
-from tondo.app.edge.service.model_file import ModelFile
+from tondo.app.cluster.lifecycle.service.replica import create_replica
+from tondo.app.data.features.service.view_freshness import publish_freshness
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
+from tondo.app.serving.edge.service.embedded import LocalModel
+from tondo.app.serving.edge.service.model_file import ModelFile
 from tondo.features.testing import ManualClock
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.monitoring.metrics import NullExporter

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 from tests.support.features.position_join import assert_joined_as_served
 from tests.support.features.position_oracle import recompute_outputs
 from tondo import features as f
-from tondo.app.data.service.served_log import spine_from_log
-from tondo.app.replay.service.log_json import parse_positions, parse_spine
+from tondo.app.data.features.service.served_log import spine_from_log
+from tondo.app.serving.replay.service.log_json import parse_positions, parse_spine
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_table_spec

@@ -15,14 +15,14 @@ from tests.support.app.edge_shop import ROWS, EdgeShop
 from tests.support.app.follower_world import World
 from tests.support.app.installation import assert_eventually
 from tests.support.app.replay_shop import FAMILY, START, orders
-from tondo.app.automation.service.freshness_watch import FreshnessWatch
 from tondo.app.client.local import local_store
-from tondo.app.cluster.service.replica import create_replica
-from tondo.app.data.service.view_freshness import publish_freshness
-from tondo.app.edge.service.embedded import LocalModel
-from tondo.app.edge.service.model_file import ModelFile
+from tondo.app.cluster.lifecycle.service.replica import create_replica
+from tondo.app.data.features.service.view_freshness import publish_freshness
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
+from tondo.app.models.automation.service.freshness_watch import FreshnessWatch
+from tondo.app.serving.edge.service.embedded import LocalModel
+from tondo.app.serving.edge.service.model_file import ModelFile
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.offline.silences import usual_silence
 from tondo.features.testing import ManualClock

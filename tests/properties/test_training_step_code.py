@@ -8,7 +8,7 @@ from pathlib import Path
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.app.projects.service.loading.paths import find_import_roots, load_model
+from tondo.app.projects.apply.service.loading.paths import find_import_roots, load_model
 from tondo.training.caching.code import trace_code
 
 FUNCTIONS = 8

@@ -8,7 +8,7 @@ import tondo.features as f
 from tests.support.features.engines import OPTIONS, every_aggregation, view
 from tests.support.features.expression_trees import EXPRESSIONS
 from tests.support.features.functions import EXAMPLE_COLUMNS
-from tondo.app.projects.service.writing import project_files
+from tondo.app.projects.apply.service.writing import project_files
 from tondo.features.definitions.serial import to_data
 from tondo.features.language.expressions import Call, to_expr
 from tondo.features.language.functions.registry import FUNCTIONS

@@ -29,7 +29,7 @@ def run_command(arguments: Sequence[str]) -> int:
 
 def skip_port_checks() -> AbstractContextManager[Any]:
     """Keeps ``tondo doctor`` from probing the ports of this machine."""
-    return patch("tondo.app.diagnostics.service.doctor.is_port_free", return_value=True)
+    return patch("tondo.app.monitoring.diagnostics.service.doctor.is_port_free", return_value=True)
 
 
 def command_tree() -> Any:
@@ -59,7 +59,7 @@ def unexported_classes() -> dict[str, type[Any]]:
     """The classes of objects that programs receive but never import, by their usual name."""
     from tondo.app.client.display import Listing
     from tondo.app.client.summarized import ComparisonListing, SummarizedBacktest, SummarizedRun
-    from tondo.app.projects.client import PendingChange
+    from tondo.app.projects.apply.client import PendingChange
     from tondo.training.dataset import Dataset, Split, TrainingFrame
     from tondo.training.steps import RunContext
 
@@ -171,7 +171,7 @@ async def control_api() -> AsyncIterator[Any]:
 @asynccontextmanager
 async def prediction_service() -> AsyncIterator[Any]:
     """Runs a replica with the models that the home says it should serve."""
-    from tondo.app.cluster.service.replica import create_replica
+    from tondo.app.cluster.lifecycle.service.replica import create_replica
 
     with closing(create_replica(open_platform(), Mock())) as replica:
         replica.start()
@@ -182,7 +182,7 @@ async def prediction_service() -> AsyncIterator[Any]:
 async def gateway() -> AsyncIterator[Any]:
     """Runs a replica of the gateway."""
     from tondo.app.installation.gateway_home import LlmHome
-    from tondo.app.llm.service.assembly import create_gateway_app
+    from tondo.app.serving.llm.service.assembly import create_gateway_app
     from tondo.genai_gateway.clock import SystemClock
     from tondo.genai_gateway.money.sqlite import SqliteLedger
 
@@ -198,8 +198,8 @@ async def gateway() -> AsyncIterator[Any]:
 def reconcile() -> None:
     """Runs the control loop against an in-memory cluster, which saves what replicas serve."""
     from tondo.app.catalog.deployment_status import ValidationVerdict
-    from tondo.app.cluster.service.loop.plane import ControlPlane
-    from tondo.app.cluster.service.loop.world import MemoryClusterRuntime
+    from tondo.app.cluster.lifecycle.service.loop.plane import ControlPlane
+    from tondo.app.cluster.lifecycle.service.loop.world import MemoryClusterRuntime
 
     platform = open_platform()
     plane = ControlPlane(
@@ -218,7 +218,7 @@ def reconcile() -> None:
 
 def add_prompt_evaluation(prompt: str) -> None:
     """Stores scores for the first version of a prompt, as ``tondo llm evaluate`` does."""
-    from tondo.app.llm.service.assembly import open_run_store
+    from tondo.app.serving.llm.service.assembly import open_run_store
 
     platform = open_platform()
     runs = open_run_store(platform)
@@ -273,8 +273,8 @@ class FakeTopic:
 
 def consume_topic(source_name: str, size: int) -> dict[str, int]:
     """Reads a source's topic to its end, and processes the new events."""
-    feeds = import_module("tondo.app.streams.service.feeds")
-    from tondo.app.streams.service.processors import open_local_processors
+    feeds = import_module("tondo.app.data.streams.service.feeds")
+    from tondo.app.data.streams.service.processors import open_local_processors
 
     platform, topic = open_platform(), FakeTopic(size)
     (source,) = (each for each in platform.library().sources() if each.name == source_name)

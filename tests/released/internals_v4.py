@@ -27,10 +27,10 @@ FOLLOWER_HOME = Path("../kiosk")
 @contextmanager
 def _open_follower(send: Mock) -> Iterator[tuple[Any, Any]]:
     """Starts the follower. Its requests go to ``send``, and never to the network."""
-    from tondo.app.edge.service.following.assembly import create_follower
-    from tondo.app.edge.service.following.follower import FollowOptions
-    from tondo.app.edge.service.serving import ServeOptions, standalone_platform
     from tondo.app.installation.home import Home
+    from tondo.app.serving.edge.service.following.assembly import create_follower
+    from tondo.app.serving.edge.service.following.follower import FollowOptions
+    from tondo.app.serving.edge.service.serving import ServeOptions, standalone_platform
     from tondo.serving.monitoring.prometheus import PrometheusExporter
 
     settings = open_platform().settings
@@ -87,7 +87,7 @@ def layer_sizes(view_name: str) -> list[int]:
 
 def report_uptime(minute: int) -> dict[str, Any]:
     """Reports that a new proxy was up for one minute after 08:00, and returns the totals."""
-    from tondo.app.slo.service.ledger import SloLedger
+    from tondo.app.monitoring.slo.service.ledger import SloLedger
     from tondo.serving.front_door.report import Report
 
     ledger = SloLedger(open_platform().home.levels)

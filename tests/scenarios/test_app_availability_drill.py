@@ -39,9 +39,9 @@ from tests.support.app.installation import (
 )
 from tests.support.app.shop import DEPLOYMENT, FAMILY, PROJECT, Body, prepare_home, replace_in
 from tests.support.app.steady_client import RATE, Outcome, SteadyClient
-from tondo.app.alerts.policy.findings import REOPEN_WINDOWS
 from tondo.app.catalog.platform_parts import FRONT_DOOR, PREDICTORS
 from tondo.app.errors import Unavailable
+from tondo.app.monitoring.alerts.policy.findings import REOPEN_WINDOWS
 from tondo.features.durations import SECOND
 
 LENGTH_S = 60 * float(os.environ.get("DRILL_MINUTES", "0"))

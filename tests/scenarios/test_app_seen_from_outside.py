@@ -32,7 +32,7 @@ from tests.support.app.shop import (
     order,
 )
 from tests.support.app.traffic import Traffic
-from tondo.app.diagnostics.service.dashboards import load_metric_descriptions
+from tondo.app.monitoring.diagnostics.service.dashboards import load_metric_descriptions
 
 SAMPLE = re.compile(r"^(?:ray_)?((?:tondo|serve)_\w+)(?:\{(.*)\})? (\S+)$", re.MULTILINE)
 LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')

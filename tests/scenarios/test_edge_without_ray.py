@@ -100,5 +100,5 @@ def test_the_flights_model_answers_as_on_the_platform(wheel, tmp_path, flights_s
             assert [bits(client.post(path, json=body).json()) for body in bodies] == expected
     finally:
         server.kill()
-    imports = "import tondo.app.edge.service.following.assembly"
+    imports = "import tondo.app.serving.edge.service.following.assembly"
     subprocess.run([python, "-c", imports], cwd=tmp_path, env=variables, check=True)

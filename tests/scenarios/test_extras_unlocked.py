@@ -38,7 +38,7 @@ USES = {
     "traces": ("unit/serving/test_traces.py", "prediction_is_one_trace"),
     "tune": ("unit/training/test_tuning.py", "best_trial_can_be_trained_again"),
     "vectors": ("unit/training/test_item_index.py", "large_index_survives"),
-    "torch": ("unit/app/runs/test_towers.py", "nearest_items"),
+    "torch": ("unit/app/models/runs/test_towers.py", "nearest_items"),
     "text": ("unit/training/test_texts.py", "told_apart_by_their_meaning"),
     "language": ("integration/test_hosting_fine_tuning.py", "those_of_plain_peft"),
 }

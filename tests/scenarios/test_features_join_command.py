@@ -21,7 +21,7 @@ import pytest
 from tests.support.features.oracle import joined
 from tests.support.paths import ROOT
 from tondo.app.cli import run
-from tondo.app.projects.service.loading.paths import load_library
+from tondo.app.projects.apply.service.loading.paths import load_library
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.values.dtypes import to_arrow
 

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.app.installation import Installation, wait_until
 from tests.support.app.shop import TODAY, replace_in
-from tondo.app.starter.service.templates import create_project
+from tondo.app.projects.starter.service.templates import create_project
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(900)]
 READ = """

@@ -16,7 +16,7 @@ from sklearn.preprocessing import StandardScaler
 from tests.support.app.installation import Installation, wait_until
 from tests.support.app.shop import TODAY, Body
 from tests.support.app.traffic import Traffic
-from tondo.app.starter.service.templates import create_project
+from tondo.app.projects.starter.service.templates import create_project
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
 RULE = """

@@ -6,7 +6,7 @@ from redis import Redis
 from tests.servers.redis import redis_server
 from tests.support.app.installation import assert_eventually, installed
 from tests.support.findings.cases import Lab, row
-from tondo.app.data.service.repairs import find_repairs
+from tondo.app.data.features.service.repairs import find_repairs
 from tondo.app.errors import Conflict
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("reported"), pytest.mark.timeout(900)]

@@ -13,32 +13,32 @@ FAULTS = {
         "scenarios/test_app_outages::test_a_killed_replica_is_told",
     ],
     "the HTTP port does not respond": [
-        "unit/app/alerts/test_outages::test_a_front_door_that_has_closed_is_an_outage"
+        "unit/app/monitoring/alerts/test_outages::test_a_front_door_that_has_closed_is_an_outage"
     ],
     "replicas are overloaded": [
         "unit/serving/test_admission::test_under_pressure_the_least_important_goes_first"
     ],
     "a model raises errors": [
         "integration/test_serving_degradation::test_predictions_come_whatever_fails",
-        "unit/app/alerts/test_alert_causes::test_what_is_wrong_is_found_in_the_state",
+        "unit/app/monitoring/alerts/test_alert_causes::test_what_is_wrong_is_found_in_the_state",
         "scenarios/test_own_code::test_failing_code_harms_no_other_model",
     ],
     "predictions are slow": [
-        "unit/app/alerts/test_alert_causes::test_what_is_wrong_is_found_in_the_state"
+        "unit/app/monitoring/alerts/test_alert_causes::test_what_is_wrong_is_found_in_the_state"
     ],
     "a new version does worse": [
         "scenarios/test_console::test_a_new_version_is_promoted_paused_and_taken_back",
-        "unit/app/alerts/test_alert_causes::test_what_is_wrong_is_found_in_the_state",
+        "unit/app/monitoring/alerts/test_alert_causes::test_what_is_wrong_is_found_in_the_state",
     ],
     "a new version's files are damaged": [
         "scenarios/test_app_versions::test_a_damaged_package_is_refused"
     ],
     "a deployment serves nothing": [
-        "unit/app/alerts/test_alert_causes::test_a_refused_first_version_alerts_until_one_is_served"
+        "unit/app/monitoring/alerts/test_alert_causes::test_a_refused_first_version_alerts_until_one_is_served"
     ],
     "validating or loading a version times out": [
-        "unit/app/alerts/test_alert_causes::test_a_validation_timeout_is_retried_with_backoff",
-        "unit/app/alerts/test_alert_causes::test_a_load_timeout_is_retried_under_one_alert",
+        "unit/app/monitoring/alerts/test_alert_causes::test_a_validation_timeout_is_retried_with_backoff",
+        "unit/app/monitoring/alerts/test_alert_causes::test_a_load_timeout_is_retried_under_one_alert",
     ],
     "a training's validation times out": [
         "unit/training/test_timeouts::test_a_training_retries_a_validation_that_times_out"
@@ -73,10 +73,10 @@ FAULTS = {
         "unit/features/definitions/test_expecting::test_broken_rules_raise_an_alert"
     ],
     "a source gets no events": [
-        "unit/app/slo/test_service_levels::test_overdue_events_raise_an_alert"
+        "unit/app/monitoring/slo/test_service_levels::test_overdue_events_raise_an_alert"
     ],
     "served features are wrong": [
-        "unit/app/monitoring/test_regular_checks::test_served_features_are_checked_every_day"
+        "unit/app/monitoring/quality/test_regular_checks::test_served_features_are_checked_every_day"
     ],
     "data drifts": ["scenarios/test_app_predictions::test_drift_is_reported"],
     "a training worker crashes": [
@@ -84,39 +84,39 @@ FAULTS = {
         "drills/test_machines::test_a_training_machine_and_the_head_may_die",
     ],
     "a schedule's or rule's training fails": [
-        "unit/app/alerts/test_alert_causes::test_a_failed_automatic_training_alerts_until_one_succeeds"
+        "unit/app/monitoring/alerts/test_alert_causes::test_a_failed_automatic_training_alerts_until_one_succeeds"
     ],
     "a scheduled materialization fails": [
-        "unit/app/alerts/test_alert_causes::test_an_interrupted_materialization_alerts_and_is_retried"
+        "unit/app/monitoring/alerts/test_alert_causes::test_an_interrupted_materialization_alerts_and_is_retried"
     ],
     "a job for lake maintenance, snapshots, adaptation or a rollout's outcomes fails": [
-        "unit/app/automation/test_background_jobs::test_a_failed_job_alerts_until_a_retry_succeeds"
+        "unit/app/models/automation/test_background_jobs::test_a_failed_job_alerts_until_a_retry_succeeds"
     ],
     "a background job runs for over six hours": [
-        "unit/app/automation/test_background_jobs::test_a_job_that_hangs_is_reported"
+        "unit/app/models/automation/test_background_jobs::test_a_job_that_hangs_is_reported"
     ],
     "a check or background task keeps failing": [
-        "unit/app/alerts/test_alert_timelines::test_alerts_follow_their_causes",
-        "unit/app/alerts/test_alert_causes::test_a_failing_chore_alerts_across_restarts",
+        "unit/app/monitoring/alerts/test_alert_timelines::test_alerts_follow_their_causes",
+        "unit/app/monitoring/alerts/test_alert_causes::test_a_failing_chore_alerts_across_restarts",
     ],
     "a schedule's time is missed": [
-        "unit/app/automation/test_schedules::test_missed_times_are_made_up_for_once_or_skipped"
+        "unit/app/models/automation/test_schedules::test_missed_times_are_made_up_for_once_or_skipped"
     ],
     "the control plane crashes": [
         "scenarios/test_app_recovery::test_a_killed_control_loop_comes_back_and_goes_on"
     ],
     "a machine is lost": ["drills/test_machines::test_each_machine_may_die"],
     "all machines lose power": [
-        "unit/app/cluster/test_lifecycle::test_down_clears_what_a_dead_cluster_left",
+        "unit/app/cluster/lifecycle/test_lifecycle::test_down_clears_what_a_dead_cluster_left",
         "unit/features/stream/test_embedded_log::test_a_killed_appender_loses_nothing_it_acknowledged",
     ],
     "the disk is nearly full": [
-        "unit/app/alerts/test_outages::test_a_disk_that_is_nearly_full_is_told"
+        "unit/app/monitoring/alerts/test_outages::test_a_disk_that_is_nearly_full_is_told"
     ],
     "the disk is full": [
         "unit/features/offline/test_lake::test_a_full_disk_adds_nothing",
         "unit/genai_gateway/test_records::test_no_record_is_lost_while_the_disk_is_full",
-        "unit/app/audit/test_audit::test_every_change_is_on_record_before_it_is_made",
+        "unit/app/governance/audit/test_audit::test_every_change_is_on_record_before_it_is_made",
     ],
     "PostgreSQL does not respond": [
         "contracts/test_database_outage::test_changes_are_refused_until_the_database_is_back"
@@ -126,23 +126,25 @@ FAULTS = {
         "unit/serving/test_spool::test_a_table_that_fails_holds_no_other_up",
     ],
     "your Iceberg catalog does not respond": [
-        "unit/app/data/test_published_tables::test_tables_are_published"
+        "unit/app/data/features/test_published_tables::test_tables_are_published"
     ],
     "a certificate has expired": [
         "integration/test_gateway_upstream_manners::test_only_a_server_that_proves_its_name_is_asked"
     ],
-    "an API key has expired": ["unit/app/keys/test_keys::test_an_expired_key_is_gone"],
+    "an API key has expired": ["unit/app/governance/keys/test_keys::test_an_expired_key_is_gone"],
     "an alert receiver does not respond": [
-        "unit/app/alerts/test_alerts::test_an_alert_is_delivered_once_it_can_be"
+        "unit/app/monitoring/alerts/test_alerts::test_an_alert_is_delivered_once_it_can_be"
     ],
     "the audit log is altered": [
-        "unit/app/audit/test_audit::test_an_altered_audit_is_found",
-        "unit/app/audit/test_audit::test_a_record_that_is_gone_is_missed",
+        "unit/app/governance/audit/test_audit::test_an_altered_audit_is_found",
+        "unit/app/governance/audit/test_audit::test_a_record_that_is_gone_is_missed",
     ],
-    "a backup is damaged": ["unit/app/backup/test_backup::test_a_damaged_backup_changes_nothing"],
+    "a backup is damaged": [
+        "unit/app/cluster/backup/test_backup::test_a_damaged_backup_changes_nothing"
+    ],
     "the gateway or the MLflow server does not start": [
         "scenarios/test_services_come_back::test_services_come_back_after_a_crash",
-        "unit/app/cluster/test_services::test_a_service_that_stays_down_raises_an_alert",
+        "unit/app/cluster/lifecycle/test_services::test_a_service_that_stays_down_raises_an_alert",
     ],
     "a language model fails": [
         "integration/test_gateway_upstream_failures::test_another_target_answers"

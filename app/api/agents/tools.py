@@ -22,7 +22,7 @@ from tondo.app.api.results.agents import RunningToolCall, UnconfirmedToolCall
 from tondo.app.operations import files_and_work
 from tondo.app.operations.declaring import AnyOperation, file_fields, is_body_model, validate_body
 from tondo.app.operations.results import StartedWork, UploadedFile, WorkState
-from tondo.app.projects import operations as project_operations
+from tondo.app.projects.apply import operations as project_operations
 
 Run = Callable[..., Any]
 """Runs an operation on behalf of the agent's user.

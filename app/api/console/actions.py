@@ -13,9 +13,9 @@ from tondo.app.api.callers import Callers
 from tondo.app.api.console.rendering import CONSOLE_PATH, redirect_to, render_page
 from tondo.app.api.console.sessions import SESSION_COOKIE, SessionStore, check_same_origin
 from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
-from tondo.app.deployments import operations as deployment_operations
 from tondo.app.errors import TondoError
-from tondo.app.models import operations as model_operations
+from tondo.app.models.registry import operations as model_operations
+from tondo.app.serving.deployments import operations as deployment_operations
 
 routes = RouteGroup("Console")
 

@@ -8,9 +8,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from tondo.app.api.recent_metrics import Labels, MetricLine
-from tondo.app.diagnostics.service.dashboards import MetricDescription
-from tondo.app.slo.policy.service_levels import SloCounts
-from tondo.app.slo.service.ledger import BUCKET_SIZE
+from tondo.app.monitoring.diagnostics import MetricDescription
+from tondo.app.monitoring.slo import BUCKET_SIZE, SloCounts
 from tondo.features.durations import MINUTE
 from tondo.training.evaluation_page.charts import Axis, Chart, Series, fit_axis
 

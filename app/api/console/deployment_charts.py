@@ -7,7 +7,6 @@ from dataclasses import replace
 
 import numpy as np
 
-from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.api.console.charts import build_slo_charts, build_time_chart
 from tondo.app.api.recent_metrics import MetricLine
 from tondo.app.catalog.results import ResourceEvent
@@ -16,9 +15,9 @@ from tondo.app.catalog.store import PHASE_ACTION, Catalog
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.app.monitoring.service.history import load_monitor_history
-from tondo.app.monitoring.service.input_ledger import InputHistograms, InputLedger
-from tondo.app.slo.service.ledger import SloLedger
+from tondo.app.monitoring.alerts import AlertStore
+from tondo.app.monitoring.quality import InputHistograms, InputLedger, load_monitor_history
+from tondo.app.monitoring.slo import SloLedger
 from tondo.app.times import parse_time
 from tondo.features.durations import DAY, MINUTE
 from tondo.features.system.clock import Clock

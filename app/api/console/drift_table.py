@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from typing_extensions import TypedDict
 
-from tondo.app.monitoring.results.drift import ColumnDrift, DriftCheck
+from tondo.app.monitoring.quality import ColumnDrift, DriftCheck
 
 _MAX_CHECKS = 30
 """The maximum number of drift checks shown in the table."""

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from tondo.app.discovery.results import LineageGraph, LineageLink, LineageNode
+from tondo.app.data.discovery import LineageGraph, LineageLink, LineageNode
 
 _BOX_WIDTH, _COLUMN_GAP, _ROW_HEIGHT, _MARGIN = 140, 24, 44, 24
 """The column width, column gap, row height and title height, in pixels."""

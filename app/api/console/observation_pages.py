@@ -16,17 +16,17 @@ from tondo.app.api.project_metrics import visible_metric_lines
 from tondo.app.api.recent_metrics import MetricLine, RecentMetrics
 from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
 from tondo.app.catalog.documents import to_resource_document
-from tondo.app.diagnostics.service.dashboards import load_metric_descriptions
-from tondo.app.discovery import routes as discovery_routes
-from tondo.app.erasure import routes as erasure_routes
+from tondo.app.data.discovery import routes as discovery_routes
+from tondo.app.data.streams import StreamedSource
+from tondo.app.data.streams import routes as stream_routes
 from tondo.app.errors import NotFound
+from tondo.app.governance.erasure import routes as erasure_routes
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
-from tondo.app.llm import operations as llm_operations
-from tondo.app.monitoring import routes as monitoring_routes
+from tondo.app.monitoring.diagnostics import load_metric_descriptions
+from tondo.app.monitoring.quality import routes as monitoring_routes
 from tondo.app.operations.declaring import Scope
-from tondo.app.streams import routes as stream_routes
-from tondo.app.streams.results import StreamedSource
+from tondo.app.serving.llm import operations as llm_operations
 from tondo.training.evaluation_page.charts import Chart
 
 routes = RouteGroup("Console")

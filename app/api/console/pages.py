@@ -18,33 +18,30 @@ from tondo.app.api.console.rendering import TEMPLATE_DIR, render_page
 from tondo.app.api.listing import list_resource_page
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
-from tondo.app.audit.results import ProjectAuditEntry
-from tondo.app.audit.service.log import latest_changes
 from tondo.app.catalog.deployment_status import progress_from_status
 from tondo.app.catalog.derivations import describe_derivation
 from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.history import resource_history
 from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
-from tondo.app.data.service.derived_state import describe_state
-from tondo.app.deployments import operations as deployment_operations
-from tondo.app.deployments.policy.serving_health import add_unhealthy_deployments
-from tondo.app.diagnostics.operations.overview import attention_items
-from tondo.app.diagnostics.service.service_levels import (
+from tondo.app.data.discovery import operations as discovery_operations
+from tondo.app.data.discovery import routes as discovery_routes
+from tondo.app.data.features import describe_state
+from tondo.app.data.streams import DeadLetterReason, count_dead_letter_reasons
+from tondo.app.errors import BadInput, NotFound, TondoError
+from tondo.app.governance.audit import ProjectAuditEntry, latest_changes
+from tondo.app.installation.compose import Platform
+from tondo.app.models.registry import ModelRecord, ModelSearchHit, ModelSources, model_record
+from tondo.app.models.registry import operations as model_operations
+from tondo.app.models.runs import list_runs, open_gatekeeper
+from tondo.app.monitoring.diagnostics import (
     ModelServiceLevels,
+    attention_items,
     measure_models,
     unhealthy_deployments,
 )
-from tondo.app.discovery import operations as discovery_operations
-from tondo.app.discovery import routes as discovery_routes
-from tondo.app.errors import BadInput, NotFound, TondoError
-from tondo.app.experiments import operations as experiment_operations
-from tondo.app.experiments.service.page import render_report_page
-from tondo.app.installation.compose import Platform
-from tondo.app.models import operations as model_operations
-from tondo.app.models.results import ModelRecord, ModelSearchHit, ModelSources
-from tondo.app.models.service.versions import model_record
-from tondo.app.monitoring import routes as monitoring_routes
+from tondo.app.monitoring.quality import routes as monitoring_routes
+from tondo.app.monitoring.slo import RECENT_WINDOW, SloLedger, format_percent
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import require_visible
 from tondo.app.operations.project_lookup import (
@@ -52,13 +49,11 @@ from tondo.app.operations.project_lookup import (
     projects_by_family,
     subject_project_lookup,
 )
-from tondo.app.resources.operations import visible_events
-from tondo.app.runs.operations import list_runs
-from tondo.app.runs.service.promoting import open_gatekeeper
-from tondo.app.slo.policy.service_levels import RECENT_WINDOW, format_percent
-from tondo.app.slo.service.ledger import SloLedger
-from tondo.app.streams.results import DeadLetterReason
-from tondo.app.streams.service.overview import count_dead_letter_reasons
+from tondo.app.projects.resources import visible_events
+from tondo.app.serving.deployments import add_unhealthy_deployments
+from tondo.app.serving.deployments import operations as deployment_operations
+from tondo.app.serving.experiments import operations as experiment_operations
+from tondo.app.serving.experiments import render_report_page
 from tondo.features.definitions.sources import Source
 from tondo.features.system.clock import Clock
 from tondo.training.evaluation_page.charts import Chart

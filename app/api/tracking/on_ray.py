@@ -16,7 +16,7 @@ from tondo.app.api.refusals import Refusals
 from tondo.app.api.tracking.proxy import MLFLOW_PREFIX, Tracking
 from tondo.app.api.tracking.recording import record_finished_run
 from tondo.app.api.tracking.server import create_mlflow_app
-from tondo.app.backup.service.standby import open_primary_platform
+from tondo.app.cluster.backup import open_primary_platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import home_placement
 from tondo.app.installation.services import MLFLOW

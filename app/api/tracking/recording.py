@@ -12,7 +12,7 @@ from tondo.app.control.client import control
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
-from tondo.app.runs.service.runs import record_run
+from tondo.app.models.runs import record_run
 from tondo.features.durations import MILLISECOND
 
 _PHASE_BY_STATUS = {"FINISHED": SUCCEEDED, "FAILED": FAILED, "KILLED": CANCELLED}

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tondo.app.cluster.service.ports import find_free_port
+from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.examples.bench.arms.echo import echo
 from tondo.examples.bench.processes import HOST
 from tondo.features.system.child_process import with_tondo_on_path

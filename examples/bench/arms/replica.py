@@ -9,7 +9,7 @@ import sys
 
 import uvicorn
 
-from tondo.app.cluster.service.replica import create_replica
+from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.installation.compose import open_platform
 from tondo.serving.monitoring.metrics import NullExporter
 from tondo.serving.replica import tune_interpreter

@@ -13,7 +13,7 @@ import numpy as np
 import orjson
 import xgboost
 
-from tondo.app.cluster.service.ports import find_free_port
+from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.blocks import in_process, lookups, proxied, saturation
 from tondo.examples.bench.blocks.ranking import FAMILY, SEED, build_model, request

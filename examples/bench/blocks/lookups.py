@@ -12,7 +12,7 @@ import orjson
 import psutil
 
 from tondo.app.client.local import local_store
-from tondo.app.cluster.service.ports import find_free_port
+from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.app.installation.settings import Settings
 from tondo.examples.bench.blocks.ranking import FAMILY, request
 from tondo.examples.bench.cpu import measure_cpu

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import psutil
 
-from tondo.app.cluster.service.ports import find_free_port
+from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.examples.bench.load import (
     LoadTarget,
     OpenLoopLoad,

@@ -12,9 +12,9 @@ import pyarrow.compute as pc
 from tondo.app.client.local import local_store
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.monitoring.service.drift import check_drift
-from tondo.app.runs.service.request import RunRequest
-from tondo.app.runs.service.training import run_in_process
+from tondo.app.models.runs.service.request import RunRequest
+from tondo.app.models.runs.service.training import run_in_process
+from tondo.app.monitoring.quality.service.drift import check_drift
 from tondo.examples.bench import report
 from tondo.examples.bench.report import Json
 from tondo.features.durations import DAY

@@ -20,7 +20,7 @@ import pyarrow as pa
 
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
-from tondo.app.data.service.materializing import materialize_with_older_versions
+from tondo.app.data.features.service.materializing import materialize_with_older_versions
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.examples.bench import report

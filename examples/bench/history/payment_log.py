@@ -18,10 +18,10 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.app.client.local import local_store
-from tondo.app.data.service.prediction_table import LakePredictions
+from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.replay.service.scoring import load_version
+from tondo.app.serving.replay.service.scoring import load_version
 from tondo.features.batch.queries import Ints
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import DAY, SECOND

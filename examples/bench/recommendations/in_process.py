@@ -13,7 +13,7 @@ import numpy as np
 import orjson
 import xgboost
 
-from tondo.app.cluster.service.replica import create_replica
+from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.blocks.in_process import cpu_us_per_call

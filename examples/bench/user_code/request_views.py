@@ -19,7 +19,7 @@ import orjson
 import pyarrow.parquet as pq
 
 import tondo.features as f
-from tondo.app.cluster.service.ports import find_free_port
+from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home

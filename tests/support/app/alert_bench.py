@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.support.app.control_bench import FAMILY, ControlBench
-from tondo.app.alerts.service.alert_store import AlertStore, StoredAlert
-from tondo.app.alerts.service.alerting import Alerting
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
+from tondo.app.monitoring.alerts.service.alert_store import AlertStore, StoredAlert
+from tondo.app.monitoring.alerts.service.alerting import Alerting
 from tondo.features.durations import DAY
 
 

@@ -10,13 +10,13 @@ import pyarrow as pa
 
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make, resource_from_definition
-from tondo.app.data.service.prediction_table import LakePredictions
-from tondo.app.erasure.service.proof import write_proof
+from tondo.app.data.features.service.prediction_table import LakePredictions
+from tondo.app.governance.erasure.service.proof import write_proof
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
-from tondo.app.llm.service.assembly import write_default_config
-from tondo.app.monitoring.service.drift import DriftResult
-from tondo.app.monitoring.service.monitor_checks import save_drift_result
+from tondo.app.monitoring.quality.service.drift import DriftResult
+from tondo.app.monitoring.quality.service.monitor_checks import save_drift_result
+from tondo.app.serving.llm.service.assembly import write_default_config
 from tondo.app.times import format_time
 from tondo.features import Source
 from tondo.features.durations import DAY

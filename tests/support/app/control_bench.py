@@ -9,11 +9,14 @@ from tondo.app.catalog.changes import Put
 from tondo.app.catalog.deployment_status import ValidationVerdict, VersionCandidate
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.store import Catalog
-from tondo.app.cluster.service.loop.plane import ControlPlane
-from tondo.app.cluster.service.loop.world import MemoryClusterRuntime, MemoryDedicatedReplicas
+from tondo.app.cluster.lifecycle.service.loop.plane import ControlPlane
+from tondo.app.cluster.lifecycle.service.loop.world import (
+    MemoryClusterRuntime,
+    MemoryDedicatedReplicas,
+)
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.monitoring.service.served_check import consistency_gate
+from tondo.app.monitoring.quality.service.served_check import consistency_gate
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.gallery import Lineage, MemoryGallery, Metric, ModelVersion
 

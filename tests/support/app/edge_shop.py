@@ -12,10 +12,10 @@ from typing import Any
 from tests.support.app.replay_shop import CUSTOMERS, FAMILY, ReplayShop
 from tests.support.loopback import on_port
 from tondo.app.api.application import build_app
-from tondo.app.cluster.service.replica import create_replica
-from tondo.app.edge.service.following.assembly import create_follower
-from tondo.app.edge.service.following.follower import FollowOptions
-from tondo.app.edge.service.serving import ServeOptions, standalone_platform
+from tondo.app.cluster.lifecycle.service.replica import create_replica
+from tondo.app.serving.edge.service.following.assembly import create_follower
+from tondo.app.serving.edge.service.following.follower import FollowOptions
+from tondo.app.serving.edge.service.serving import ServeOptions, standalone_platform
 from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.serving.models.desired import DesiredModel, DesiredState, save_state
 from tondo.serving.monitoring.metrics import NullExporter

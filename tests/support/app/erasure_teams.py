@@ -15,8 +15,8 @@ from tests.support.logged import bare, kept
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.resources import Resource, make, resource_from_definition
 from tondo.app.cli import run
-from tondo.app.data.service import statistics
-from tondo.app.data.service.prediction_table import LakePredictions
+from tondo.app.data.features.service import statistics
+from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.definitions.library import resolve

@@ -14,7 +14,7 @@ from pyiceberg.io.pyarrow import PyArrowFileIO
 from pyiceberg.manifest import MANIFEST_ENTRY_SCHEMAS
 
 from tests.support.logged import bare, kept
-from tondo.app.data.service.online import read_online_features
+from tondo.app.data.features.service.online import read_online_features
 from tondo.app.installation.compose import Platform
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, count, last
 from tondo.features import sum as total

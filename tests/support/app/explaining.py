@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.support.logged import logged
 from tests.support.training.learnable_flights import START
-from tondo.app.data.service.prediction_table import LakePredictions
+from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features.online import Served

@@ -9,7 +9,7 @@ from tests.support.app.edge_shop import (
     control_api,
 )
 from tests.support.app.replay_shop import FAMILY, orders
-from tondo.app.erasure.service import job
+from tondo.app.governance.erasure.service import job
 from tondo.features.durations import DAY
 
 LOG = "lake.predictions_shop_returns"

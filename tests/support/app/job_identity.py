@@ -22,7 +22,7 @@ from tondo.app.catalog.resources import make
 from tondo.app.control.service import ControlService
 from tondo.app.installation.cluster import Cluster, write_cluster
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.runs.service import training
+from tondo.app.models.runs.service import training
 
 Job = dict[str, Any]
 

@@ -31,7 +31,7 @@ from tests.support.ports import free_port
 from tondo.actors.control.loop import start_control
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
-from tondo.app.cluster.service.loop.on_ray import build_plane
+from tondo.app.cluster.lifecycle.service.loop.on_ray import build_plane
 from tondo.app.installation.actor_names import stream_actor_name
 from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV, NAMESPACE, write_cluster
 from tondo.app.installation.cluster import Cluster as Record

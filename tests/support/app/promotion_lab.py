@@ -12,13 +12,13 @@ from sklearn.metrics import roc_auc_score
 
 import tondo
 from tests.support.app.control_bench import Judge
-from tondo.app.automation.service.external_changes import ExternalChanges
-from tondo.app.automation.service.rules import create_rule_engine
-from tondo.app.automation.service.schedules import TrainingScheduler
 from tondo.app.catalog.deployment_status import progress_from_status
-from tondo.app.cluster.service.loop.plane import ControlPlane
-from tondo.app.cluster.service.loop.world import MemoryClusterRuntime
-from tondo.app.runs.service import training
+from tondo.app.cluster.lifecycle.service.loop.plane import ControlPlane
+from tondo.app.cluster.lifecycle.service.loop.world import MemoryClusterRuntime
+from tondo.app.models.automation.service.external_changes import ExternalChanges
+from tondo.app.models.automation.service.rules import create_rule_engine
+from tondo.app.models.automation.service.schedules import TrainingScheduler
+from tondo.app.models.runs.service import training
 from tondo.features.durations import MINUTE
 from tondo.features.testing import ManualClock
 

@@ -12,8 +12,8 @@ import pyarrow as pa
 
 from tests.unit.conftest import Exporter
 from tondo.app.client.local import local_store
-from tondo.app.cluster.service.replica import create_replica
-from tondo.app.data.service.prediction_table import LakePredictions
+from tondo.app.cluster.lifecycle.service.replica import create_replica
+from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features.durations import DAY

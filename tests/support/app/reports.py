@@ -7,10 +7,10 @@ from typing import Any
 import numpy as np
 
 from tests.support.training.comparisons import START, build_batch, compare
-from tondo.app.backtests.service import reports as backtest_reports
-from tondo.app.replay.policy import Limits, judge, parse_limit
-from tondo.app.replay.results import ReplayReport
-from tondo.app.replay.service import reports as replay_reports
+from tondo.app.models.backtests.service import reports as backtest_reports
+from tondo.app.serving.replay.policy import Limits, judge, parse_limit
+from tondo.app.serving.replay.results import ReplayReport
+from tondo.app.serving.replay.service import reports as replay_reports
 from tondo.app.times import format_time
 from tondo.features.durations import DAY
 from tondo.features.findings import Finding

@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.app.control_bench import FAMILY, ControlBench
-from tondo.app.alerts.service.alert_store import AlertStore
-from tondo.app.automation.service.rules import create_rule_engine
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
-from tondo.app.runs.service.request import RunRequest
+from tondo.app.models.automation.service.rules import create_rule_engine
+from tondo.app.models.runs.service.request import RunRequest
+from tondo.app.monitoring.alerts.service.alert_store import AlertStore
 from tondo.training.gallery import aliases_of
 
 

@@ -12,7 +12,7 @@ from typing import Any
 import orjson
 
 from tests.support.app.installation import Installation
-from tondo.app.starter.service.templates import create_project, write_orders_and_returns
+from tondo.app.projects.starter.service.templates import create_project, write_orders_and_returns
 
 PROJECT = "shop"
 FAMILY = f"{PROJECT}.returns"

@@ -10,26 +10,26 @@ from typing import Any
 import yaml
 
 from tests.support.app.two_teams import PROMPT, TEAM, Target, resource
-from tondo.app.alerts import operations as alert_operations
-from tondo.app.automation import operations as automation_operations
 from tondo.app.client.store import Store
-from tondo.app.data.operations import features as feature_operations
-from tondo.app.data.operations import joins as join_operations
-from tondo.app.data.operations import lake as lake_operations
-from tondo.app.data.operations import loading as loading_operations
-from tondo.app.deployments import operations as deployment_operations
-from tondo.app.derived import operations as derived_operations
-from tondo.app.experiments import operations as experiment_operations
-from tondo.app.followers import operations as follower_operations
-from tondo.app.keys import operations as key_operations
-from tondo.app.llm import operations as llm_operations
-from tondo.app.models import operations as model_operations
-from tondo.app.monitoring import operations as monitoring_operations
+from tondo.app.data.derived import operations as derived_operations
+from tondo.app.data.features.operations import features as feature_operations
+from tondo.app.data.features.operations import joins as join_operations
+from tondo.app.data.features.operations import lake as lake_operations
+from tondo.app.data.features.operations import loading as loading_operations
+from tondo.app.data.streams import operations as stream_operations
+from tondo.app.governance.keys import operations as key_operations
+from tondo.app.models.automation import operations as automation_operations
+from tondo.app.models.registry import operations as model_operations
+from tondo.app.models.runs import operations as run_operations
+from tondo.app.monitoring.alerts import operations as alert_operations
+from tondo.app.monitoring.quality import operations as monitoring_operations
 from tondo.app.operations.declaring import Operation
-from tondo.app.projects import operations as project_operations
-from tondo.app.resources import operations as resource_operations
-from tondo.app.runs import operations as run_operations
-from tondo.app.streams import operations as stream_operations
+from tondo.app.projects.apply import operations as project_operations
+from tondo.app.projects.resources import operations as resource_operations
+from tondo.app.serving.deployments import operations as deployment_operations
+from tondo.app.serving.experiments import operations as experiment_operations
+from tondo.app.serving.followers import operations as follower_operations
+from tondo.app.serving.llm import operations as llm_operations
 
 DONE, FAILED, REFUSED = "done", "failed", "refused"
 ORDERS = """order_id,customer_id,amount,items,ordered_at,returned

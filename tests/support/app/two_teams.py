@@ -11,20 +11,20 @@ from typing import Any
 
 import yaml
 
-from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.run_phases import RUNNING
 from tondo.app.catalog.run_status import build_run_status, save_run
 from tondo.app.cli import run
 from tondo.app.client.local import local_store
-from tondo.app.data.operations import features as feature_operations
+from tondo.app.data.features.operations import features as feature_operations
+from tondo.app.governance.keys import operations as key_operations
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.keys import operations as key_operations
-from tondo.app.llm import operations as llm_operations
-from tondo.app.llm.service.assembly import open_prompt_store
+from tondo.app.models.runs.service.run_folder import hold_run_lock, read_canceling_user
+from tondo.app.monitoring.alerts.service.alert_store import AlertStore
 from tondo.app.operations.declaring import local_identity
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
-from tondo.app.runs.service.run_folder import hold_run_lock, read_canceling_user
+from tondo.app.serving.llm import operations as llm_operations
+from tondo.app.serving.llm.service.assembly import open_prompt_store
 from tondo.training.gallery import ModelVersion, to_data
 
 TEAM = "bob"

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import tondo.features as f
-from tondo.app.projects.service.loading.paths import load_library, load_path
-from tondo.app.projects.service.writing import project_files
+from tondo.app.projects.apply.service.loading.paths import load_library, load_path
+from tondo.app.projects.apply.service.writing import project_files
 from tondo.features.definitions.serial import to_data
 from tondo.training import CanvasModel
 from tondo.training.caching.keys import serialize_definition

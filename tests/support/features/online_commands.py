@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.app.online_jobs import EVENTS, HISTORY, NOON, ROW, SOURCE, VIEW, nothing, plan
-from tondo.app.data.service.online import materialize, read_online_features
-from tondo.app.diagnostics.service.doctor import run_doctor_checks
+from tondo.app.data.features.service.online import materialize, read_online_features
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
+from tondo.app.monitoring.diagnostics.service.doctor import run_doctor_checks
 from tondo.features.batch.view_test import events_table
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.testing import ManualClock

@@ -8,7 +8,7 @@ from tempfile import TemporaryDirectory
 import orjson
 import pyarrow as pa
 
-from tondo.app.replay.service.log_json import parse_positions
+from tondo.app.serving.replay.service.log_json import parse_positions
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.shuffle.exchange import write_parts

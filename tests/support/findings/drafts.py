@@ -4,7 +4,7 @@ import numpy as np
 
 from tests.support.findings.cases import case
 from tests.support.training.drafting.structure import ROWS, loans, write
-from tondo.app.starter.service.from_tables import create_from_tables
+from tondo.app.projects.starter.service.from_tables import create_from_tables
 from tondo.features.reading.format import Format
 
 

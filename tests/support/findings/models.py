@@ -14,8 +14,8 @@ from sklearn.linear_model import LinearRegression
 import tondo
 from tests.support.findings.cases import case, day, resource, row
 from tondo.app.client.deploy_steps import _ensure_champion, _Transcript
-from tondo.app.deployments.service.examples import optional_field_remarks
-from tondo.app.runs.service.language.run import _personal_data_remarks, _step_remarks
+from tondo.app.models.runs.service.language.run import _personal_data_remarks, _step_remarks
+from tondo.app.serving.deployments.service.examples import optional_field_remarks
 from tondo.features import FeatureService, Library, RequestView, col, resolve
 from tondo.features.findings.results import read_findings
 from tondo.training.checks.calibration import calibration_remarks

@@ -9,7 +9,7 @@ import yaml
 import tondo.features as f
 from tests.support.findings.cases import case, day, resource, row
 from tests.support.findings.texts import finding_texts
-from tondo.app.projects.service import function_trials
+from tondo.app.projects.apply.service import function_trials
 from tondo.features.findings import Finding
 from tondo.features.findings.results import read_findings, with_findings
 

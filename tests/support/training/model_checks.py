@@ -18,7 +18,7 @@ from tests.support.asgi_client import replies
 from tests.support.features.online_world import Store
 from tests.support.training.generated_models import ROWS, TYPES, Case
 from tests.unit.conftest import Exporter, Sink
-from tondo.app.runs.service.trainers import with_file_inputs
+from tondo.app.models.runs.service.trainers import with_file_inputs
 from tondo.features import FeatureService, RequestView, col
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.system.clock import SystemClock

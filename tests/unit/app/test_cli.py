@@ -54,7 +54,7 @@ def test_an_interrupted_command_says_so(tondo: Tondo, monkeypatch: pytest.Monkey
     def interrupted(*_: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("tondo.app.cluster.service.down.down", interrupted)
+    monkeypatch.setattr("tondo.app.cluster.lifecycle.service.down.down", interrupted)
     ran = tondo("down")
     assert (ran.code, ran.out, ran.err) == (130, "", "Error: interrupted\n")
 
@@ -147,7 +147,9 @@ def test_an_unforeseen_error_is_told_without_a_trace(
 ) -> None:
     """A mistake of ours is one line and a way to see more."""
     # Not a function of this file, which would count as the user's own code.
-    monkeypatch.setattr("tondo.app.models.service.versions.rows", Mock(side_effect=KeyError("x")))
+    monkeypatch.setattr(
+        "tondo.app.models.registry.service.versions.rows", Mock(side_effect=KeyError("x"))
+    )
     with open_platform().gallery_writer("a test") as gallery:
         gallery.create(_draft())
     ran = tondo("models", "list")

@@ -11,13 +11,13 @@ import pytest
 
 from tests.support.app.lineage_shop import DAY, KEYS, TODAY, LineageShop, is_returned
 from tests.support.findings.cases import Lab, day, row
-from tondo.app.alerts.service.background_check import refresh
-from tondo.app.automation.service.backlogs import Backlogs
-from tondo.app.automation.service.external_changes import ExternalChanges
-from tondo.app.automation.service.repair_scheduler import RepairScheduler
 from tondo.app.client.local import local_store
-from tondo.app.data.service.repairs import find_repairs
+from tondo.app.data.features.service.repairs import find_repairs
 from tondo.app.errors import TondoError
+from tondo.app.models.automation.service.backlogs import Backlogs
+from tondo.app.models.automation.service.external_changes import ExternalChanges
+from tondo.app.models.automation.service.repair_scheduler import RepairScheduler
+from tondo.app.monitoring.alerts.service.background_check import refresh
 from tondo.app.times import parse_time
 from tondo.features.findings import FindingError
 from tondo.features.stream.checkpoint import Checkpoint

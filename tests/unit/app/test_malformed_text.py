@@ -11,7 +11,7 @@ import pytest
 from tondo.app.catalog.cron import check_cron, check_time_zone
 from tondo.app.catalog.yaml_locations import read_documents
 from tondo.app.errors import BadInput
-from tondo.app.replay.policy import parse_limit
+from tondo.app.serving.replay.policy import parse_limit
 from tondo.serving.web.problem import build_problem_details
 from tondo.training.tuning.space import read_space
 

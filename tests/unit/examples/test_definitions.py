@@ -8,7 +8,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from tests.support.paths import ROOT
-from tondo.app.projects.service.loading.paths import load_library, load_model, load_path
+from tondo.app.projects.apply.service.loading.paths import load_library, load_model, load_path
 from tondo.features import Library, ServicePlan, resolve
 from tondo.features.values.dtypes import from_arrow
 

@@ -6,7 +6,7 @@ import pytest
 
 import tondo
 from tests.support.paths import ROOT
-from tondo.app.starter.service.templates import STARTERS, create_project
+from tondo.app.projects.starter.service.templates import STARTERS, create_project
 
 pytestmark = [
     pytest.mark.thorough,

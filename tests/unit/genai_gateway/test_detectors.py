@@ -8,7 +8,7 @@ import re
 import orjson
 import pytest
 
-from tondo.app.llm.service.trials import PolicyTester
+from tondo.app.serving.llm.service.trials import PolicyTester
 from tondo.genai_gateway.guardrails.detector import PatternDetector, run_detectors
 from tondo.genai_gateway.guardrails.injection import injection_score
 from tondo.genai_gateway.guardrails.personal import create_pii_detector

@@ -16,8 +16,8 @@ from tests.support.genai_gateway.spending import DAY, spent
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.installation.home import Home
-from tondo.app.llm.service.keys import LlmKeyFile
-from tondo.app.llm.service.spending import list_accounts
+from tondo.app.serving.llm.service.keys import LlmKeyFile
+from tondo.app.serving.llm.service.spending import list_accounts
 from tondo.genai_gateway.records.audit import AuditFile
 from tondo.genai_gateway.records.spending import SpendingStore
 

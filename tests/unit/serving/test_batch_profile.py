@@ -15,7 +15,7 @@ from onnx.numpy_helper import from_array
 from safetensors.torch import save_file
 
 from tests.support.training.networks import onnx_package, torch_package
-from tondo.app.cluster.service.replica import create_replica
+from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.installation.compose import open_platform
 from tondo.serving.models.batch_profile import are_rows_independent, with_batching
 from tondo.serving.models.batching import BatchingScorer

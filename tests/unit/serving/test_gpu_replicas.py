@@ -17,9 +17,9 @@ from onnx.helper import make_node
 from tests.support.training.made_packages import store
 from tests.support.training.networks import onnx_package, torch_package
 from tondo.app.catalog.deployment_status import ReplicaModelReport, VersionCandidate
-from tondo.app.cluster.service.replica import create_replica
-from tondo.app.deployments.policy.state_machine import _load_status
+from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.installation.compose import open_platform
+from tondo.app.serving.deployments.policy.state_machine import _load_status
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.models.slots import SlotStatus
 from tondo.serving.monitoring.metrics import NullExporter

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from tondo.app.monitoring.service.input_ledger import InputLedger
+from tondo.app.monitoring.quality.service.input_ledger import InputLedger
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.language.expressions import Col, lit
 from tondo.serving.monitoring.drift import check

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.support.asgi_client import replies
-from tondo.app.data.service.served_log import request_ids
+from tondo.app.data.features.service.served_log import request_ids
 from tondo.features.durations import HOUR
 from tondo.features.errors import Unavailable
 from tondo.serving.web import lines

@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.training.learnable_flights import START, flights_plan
 from tests.unit.conftest import BODY
-from tondo.app.data.service.prediction_table import LakePredictions
+from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.features.errors import BadInput
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online import Served

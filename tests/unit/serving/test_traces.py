@@ -12,7 +12,7 @@ import pytest
 
 from tests.servers.collector import Collector, otlp_collector, told
 from tests.unit.conftest import Bench, Exporter, json_lines
-from tondo.app.cluster.service.replica import create_replica
+from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.installation.compose import open_platform
 from tondo.features.errors import Unavailable
 from tondo.serving.models.cache import ModelCache

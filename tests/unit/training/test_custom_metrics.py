@@ -372,7 +372,7 @@ _SENDER = """
 import sys
 from pathlib import Path
 from ray import cloudpickle
-from tondo.app.projects.service.loading.paths import load_model
+from tondo.app.projects.apply.service.loading.paths import load_model
 from tondo.training.on_ray.metric_code import send_code_along
 
 metric = load_model(Path(sys.argv[1])).metric

@@ -15,13 +15,13 @@ from sklearn.pipeline import make_pipeline
 
 from tests.support.training.learnable_flights import flights_model, flights_plan, write_flights
 from tondo.app.installation.compose import open_platform
-from tondo.app.runs.service.isolated_steps import IsolatedStepRunner
-from tondo.app.runs.service.trainers import (
+from tondo.app.models.runs.service.isolated_steps import IsolatedStepRunner
+from tondo.app.models.runs.service.trainers import (
     check_local_gpu,
     create_baseline_trainer,
     in_process_trainer,
 )
-from tondo.app.runs.service.tuning import _trial_resources
+from tondo.app.models.runs.service.tuning import _trial_resources
 from tondo.features.testing import ManualClock
 from tondo.training import steps
 from tondo.training.canvas import Resources

@@ -25,7 +25,7 @@ from tests.support.training.import_cases import OWN, case_of, refusal, served
 from tests.support.training.import_errors import save_function
 from tests.support.training.model_checks import imported, in_a_batch, over_http, prepared, table_of
 from tests.support.training.output_names import LEVELS, graph
-from tondo.app.runs.service.user_errors import locate_user_errors
+from tondo.app.models.runs.service.user_errors import locate_user_errors
 from tondo.features.errors import BadInput, TondoError
 from tondo.training import custom_model, steps
 from tondo.training.checks.missing_predictions import non_finite_prediction_remarks

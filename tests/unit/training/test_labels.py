@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from tests.support.training.learnable_flights import flights_frame, flights_model, flights_plan
-from tondo.app.runs.commands.training import format_training_result
+from tondo.app.models.runs.commands.training import format_training_result
 from tondo.features import col
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.testing import ManualClock

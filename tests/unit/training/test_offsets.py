@@ -7,7 +7,7 @@ import pyarrow as pa
 import pytest
 import xgboost
 
-from tondo.app.projects.service.training_settings import parse_training_settings
+from tondo.app.projects.apply.service.training_settings import parse_training_settings
 from tondo.features import ref
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.training import CanvasModel, RandomSplit, Spine

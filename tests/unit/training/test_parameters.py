@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.training.learnable_flights import flights_model
 from tondo.app.errors import DefinitionError
-from tondo.app.projects.service.loading.paths import load_path
+from tondo.app.projects.apply.service.loading.paths import load_path
 from tondo.features.errors import BadInput
 from tondo.training.definition.parameters import check_parameters
 

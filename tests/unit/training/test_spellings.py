@@ -21,7 +21,7 @@ from tests.support.training.generated_models import TYPES
 from tests.support.training.import_cases import case_of
 from tests.support.training.model_checks import prepared
 from tondo.app.catalog.specs import MonitorSpec
-from tondo.app.monitoring.service.drift import compare_rows
+from tondo.app.monitoring.quality.service.drift import compare_rows
 from tondo.features import col, when
 from tondo.features.errors import BadInput
 from tondo.training.dataset import make_dataset

@@ -127,7 +127,7 @@ spec:
       unset BASH_ENV # or it would reset the variables of jobs
       ulimit -n 65536 2>/dev/null || ulimit -n hard
       {{- if not .name }}
-      until python -m tondo.app.cluster.service.kubernetes.start '{{ toJson .pools }}'
+      until python -m tondo.app.cluster.lifecycle.service.kubernetes.start '{{ toJson .pools }}'
       do sleep 5; done && touch /var/tmp/up &
       {{- end }}
       eval "exec $KUBERAY_GEN_RAY_START_CMD"

@@ -49,7 +49,7 @@ spec:
         image: {{ toJson $.Values.image }}
         {{ include "tondo.containerSecurity" $ }}
         resources: {requests: {cpu: 50m, memory: 128Mi}, limits: {memory: 256Mi}}
-        command: [python, -m, tondo.app.cluster.service.kubernetes.prune]
+        command: [python, -m, tondo.app.cluster.lifecycle.service.kubernetes.prune]
         args:
         - {{ $.Release.Name }}
         {{- if not (eq $hook "pre-delete") }}

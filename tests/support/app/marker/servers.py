@@ -45,19 +45,19 @@ from tondo.app.api.refusals import Refusals
 from tondo.app.api.registry import all_operations
 from tondo.app.api.tracking.proxy import MLFLOW_PREFIX, Tracking
 from tondo.app.api.tracking.workspaces import workspace_for_project
-from tondo.app.cluster.service.replica import create_replica
-from tondo.app.diagnostics.operations import status
-from tondo.app.diagnostics.service import logs
+from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.installation import http
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.installation.jobs import ray_jobs as jobs
 from tondo.app.installation.jobs.files import write_error, write_result
 from tondo.app.installation.jobs.work import OperationStore
-from tondo.app.llm.service.assembly import create_gateway_app, write_default_config
-from tondo.app.llm.service.prompt_rights import publish_service_readers
+from tondo.app.models.runs.service import training
+from tondo.app.monitoring.diagnostics.operations import status
+from tondo.app.monitoring.diagnostics.service import logs
 from tondo.app.operations import worker
-from tondo.app.runs.service import training
+from tondo.app.serving.llm.service.assembly import create_gateway_app, write_default_config
+from tondo.app.serving.llm.service.prompt_rights import publish_service_readers
 from tondo.app.times import format_time
 from tondo.features.durations import SECOND
 from tondo.features.system.progress import ignore_progress

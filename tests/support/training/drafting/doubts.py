@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 
-from tondo.app.starter.service.from_tables import create_from_tables
+from tondo.app.projects.starter.service.from_tables import create_from_tables
 from tondo.features.reading.format import Format
 
 

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import typer
 
-from tondo.app.starter.commands.init import init
+from tondo.app.projects.starter.commands.init import init
 from tondo.features.durations import DAY, SECOND
 from tondo.training import load_training_set
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import tondo.features as f
-from tondo.app.starter.service.from_tables import create_from_tables
+from tondo.app.projects.starter.service.from_tables import create_from_tables
 from tondo.features.reading.files import list_data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows

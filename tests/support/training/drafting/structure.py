@@ -16,7 +16,7 @@ import pandas as pd
 import pytest
 
 import tondo as tondo_api
-from tondo.app.starter.service.from_tables import create_from_tables
+from tondo.app.projects.starter.service.from_tables import create_from_tables
 from tondo.features.reading.format import Format
 from tondo.training.drafting.write.report import REPORT_FILE, DraftReport
 

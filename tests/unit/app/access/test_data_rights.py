@@ -13,19 +13,19 @@ from tests.support.app.hidden_projects import call, send, source
 from tests.support.app.replay_shop import FILES, ReplayShop
 from tests.support.app.rule_bench import Ruled
 from tondo.app.access.roles import Identity, Role, caller
-from tondo.app.alerts.policy.findings import Alert
-from tondo.app.automation.service.refresh_schedules import RefreshScheduler
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.data_rights import READ_KINDS, project_identity, readable_subjects
 from tondo.app.catalog.resources import make
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.models.automation.service.refresh_schedules import RefreshScheduler
+from tondo.app.models.runs.service.request import RunRequest, load_run_request, save_run_request
+from tondo.app.models.runs.service.training import run_in_process
+from tondo.app.monitoring.alerts.policy.findings import Alert
 from tondo.app.operations.data_access import DataAccess
 from tondo.app.operations.declaring import local_identity
-from tondo.app.projects import operations
-from tondo.app.resources import operations as resource_operations
-from tondo.app.runs.service.request import RunRequest, load_run_request, save_run_request
-from tondo.app.runs.service.training import run_in_process
+from tondo.app.projects.apply import operations
+from tondo.app.projects.resources import operations as resource_operations
 from tondo.features import Entity, FeatureService, FeatureView, col, count, last
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import DAY

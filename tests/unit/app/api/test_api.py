@@ -19,12 +19,12 @@ from tondo.app.access.roles import Role
 from tondo.app.api import auth_middleware, ray_jobs
 from tondo.app.api.application import ROUTE_GROUPS, build_app
 from tondo.app.api.auth_middleware import MAX_BODY_BYTES
-from tondo.app.audit.service.log import list_changes
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.resources import Resource, StoredResource, make, resource_from_definition
 from tondo.app.catalog.run_phases import SUCCEEDED
 from tondo.app.catalog.run_status import build_run_status, save_run
+from tondo.app.governance.audit.service.log import list_changes
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs import work
 from tondo.app.operations.declaring import Scope

@@ -18,7 +18,6 @@ from tests.support.loopback import on_port
 from tondo.app.api.application import build_app
 from tondo.app.api.console import actions, observation_pages, pages
 from tondo.app.api.console.rendering import CONSOLE_PATH
-from tondo.app.audit.service.log import list_changes
 from tondo.app.catalog.deployment_status import (
     STEADY,
     RolloutProgress,
@@ -26,9 +25,10 @@ from tondo.app.catalog.deployment_status import (
     status_from_progress,
 )
 from tondo.app.catalog.resources import Status
+from tondo.app.governance.audit.service.log import list_changes
 from tondo.app.installation.compose import Platform
-from tondo.app.monitoring.service.drift import DriftResult
-from tondo.app.monitoring.service.monitor_checks import save_drift_result
+from tondo.app.monitoring.quality.service.drift import DriftResult
+from tondo.app.monitoring.quality.service.monitor_checks import save_drift_result
 from tondo.features.testing import ManualClock
 from tondo.serving.monitoring import DriftReport, FeatureDrift
 from tondo.training.gallery import ModelVersion

@@ -19,10 +19,10 @@ from tondo.app.api.recent_metrics import (
     RecentMetrics,
     estimate_quantile,
 )
-from tondo.app.discovery.service.graph import build_lineage_graph
-from tondo.app.discovery.service.search import index_library
+from tondo.app.data.discovery.service.graph import build_lineage_graph
+from tondo.app.data.discovery.service.search import index_library
 from tondo.app.errors import NotFound
-from tondo.app.slo.policy.service_levels import SloCounts
+from tondo.app.monitoring.slo.policy.service_levels import SloCounts
 from tondo.features.durations import MINUTE
 from tondo.training.package import Bins
 

@@ -9,10 +9,10 @@ import pytest
 from fastapi.testclient import TestClient
 
 from tests.support.result_types import mismatches
-from tondo.app.alerts.results import SilencedResource
 from tondo.app.api.application import build_app
 from tondo.app.api.results.agents import McpErrorResponse, McpResponse
 from tondo.app.installation.compose import Platform, platform_at
+from tondo.app.monitoring.alerts.results import SilencedResource
 
 JSON = "application/json"
 

@@ -10,8 +10,8 @@ import pytest
 
 from tests.support.paths import ROOT
 from tondo.app.access.roles import Identity, Role
-from tondo.app.audit.service.log import list_changes, list_reads
-from tondo.app.audit.service.visibility import visible_entries
+from tondo.app.governance.audit.service.log import list_changes, list_reads
+from tondo.app.governance.audit.service.visibility import visible_entries
 from tondo.app.installation.compose import open_platform
 
 SCRIPT = """

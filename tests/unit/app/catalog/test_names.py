@@ -12,11 +12,11 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.names import Names, assign_stored_names, full_name
 from tondo.app.catalog.resources import make
 from tondo.app.control.service import build_apply_arguments
-from tondo.app.data.operations.features import read_values
+from tondo.app.data.features.operations.features import read_values
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import open_platform
-from tondo.app.projects.service.applying import open_change
-from tondo.app.projects.service.loading.paths import load_paths
+from tondo.app.projects.apply.service.applying import open_change
+from tondo.app.projects.apply.service.loading.paths import load_paths
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 

@@ -26,7 +26,7 @@ from tondo.app.catalog.experiment_status import (
 from tondo.app.catalog.resources import Status, make, resource_from_definition
 from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.view_versions import ActiveDefinitions, view_version_consumers
-from tondo.app.data.service.materializing import materialize_with_older_versions
+from tondo.app.data.features.service.materializing import materialize_with_older_versions
 from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings

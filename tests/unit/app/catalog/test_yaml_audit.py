@@ -14,7 +14,7 @@ from tondo.app.catalog.resources import YAML_KINDS, make, read_yaml
 from tondo.app.catalog.specs import readable_spec
 from tondo.app.errors import BadInput, SettingsError
 from tondo.app.installation.settings import load_settings
-from tondo.app.projects.service.loading.field_warnings import field_warnings
+from tondo.app.projects.apply.service.loading.field_warnings import field_warnings
 
 ARMS, PARTS = [{"name": "a"}, {"name": "b"}], [{"name": n, "model": "m"} for n in "ab"]
 SMALLEST: dict[str, dict[str, Any]] = {

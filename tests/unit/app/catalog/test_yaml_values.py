@@ -13,10 +13,10 @@ from tondo.app.catalog.resources import read_yaml
 from tondo.app.errors import BadInput, TondoError
 from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.settings import CONFIG_DIR, parse_saved_settings, reload_settings
-from tondo.app.llm.service.config_file import load_config
-from tondo.app.llm.service.evaluation import GraderConfig, read_cases
-from tondo.app.llm.service.prompt_files import read_prompt, read_schema
-from tondo.app.projects.service.training_settings import parse_training_settings
+from tondo.app.projects.apply.service.training_settings import parse_training_settings
+from tondo.app.serving.llm.service.config_file import load_config
+from tondo.app.serving.llm.service.evaluation import GraderConfig, read_cases
+from tondo.app.serving.llm.service.prompt_files import read_prompt, read_schema
 from tondo.features.values.yaml_text import parse_unquoted, read_yaml_text
 from tondo.genai_gateway.prompts.template import read_template
 from tondo.serving.models.chain import Chain

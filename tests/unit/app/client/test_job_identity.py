@@ -36,9 +36,9 @@ from tondo.app.installation.jobs.submitters import (
 )
 from tondo.app.installation.settings import load_settings
 from tondo.app.installation.variables import SUBMITTER_VARIABLE
-from tondo.app.runs.service import training
-from tondo.app.runs.service.request import RunRequest
-from tondo.app.runs.service.training_quota import TrainingQuotas, training_slot
+from tondo.app.models.runs.service import training
+from tondo.app.models.runs.service.request import RunRequest
+from tondo.app.models.runs.service.training_quota import TrainingQuotas, training_slot
 from tondo.serving.errors import Forbidden, Unauthorized
 
 FAMILY = "shop.returned"

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from tondo.app.catalog.specs import coerce_duration as from_yaml
 from tondo.app.client.arguments import format_duration_arg, format_time_arg
 from tondo.app.client.session import parse_pairs
-from tondo.app.data.service.ingest import parse_typed_value
+from tondo.app.data.features.service.ingest import parse_typed_value
 from tondo.app.errors import BadInput, Usage, usage
 from tondo.app.times import format_time, parse_as_of, parse_time, parse_time_range
 from tondo.features.durations import DAY, MINUTE, parse_duration

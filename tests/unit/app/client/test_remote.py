@@ -32,15 +32,15 @@ from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.http import error_from_response
 from tondo.app.installation.jobs import work
 from tondo.app.installation.jobs.work import OperationStore
-from tondo.app.runs.service import training
-from tondo.app.runs.service.model_files import model_file
-from tondo.app.runs.service.request import RunRequest
+from tondo.app.models.runs.service import training
+from tondo.app.models.runs.service.model_files import model_file
+from tondo.app.models.runs.service.request import RunRequest
 from tondo.features import BadInput, Conflict, NotFound, TondoError
 from tondo.serving.web.problem import error_headers, error_status
 from tondo.training.gallery import Lineage, ModelVersion
 
 LISTING = {
-    "module": "tondo.app.models.operations",
+    "module": "tondo.app.models.registry.operations",
     "operation": "versions",
     "arguments": {},
     "who": {"name": "me", "roles": {"*": 4}, "project": ""},

@@ -13,9 +13,9 @@ import tondo.features as f
 from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.control.warnings.features import feature_warnings
 from tondo.app.control.warnings.topics import topic_warnings
-from tondo.app.discovery.service.lineage import lineage_edges
-from tondo.app.discovery.service.rows import feature_listing_rows
-from tondo.app.erasure.service.job import erase, parse_subject
+from tondo.app.data.discovery.service.lineage import lineage_edges
+from tondo.app.data.discovery.service.rows import feature_listing_rows
+from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import open_platform
 from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.mistakes.units import bare_number_warnings

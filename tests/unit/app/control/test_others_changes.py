@@ -17,7 +17,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.control.service import ControlService, build_apply_arguments
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import open_platform
-from tondo.app.projects.service.loading.paths import load_path
+from tondo.app.projects.apply.service.loading.paths import load_path
 from tondo.features.testing import ManualClock
 from tondo.training.gallery import MemoryGallery
 

@@ -17,7 +17,7 @@ from tondo.app.control.plan import plan
 from tondo.app.control.service import ControlService, build_apply_arguments
 from tondo.app.errors import BadInput, Conflict, DefinitionError, NotFound
 from tondo.app.installation.table_size import TableSize
-from tondo.app.projects.service.loading.paths import LoadedPath, load_path
+from tondo.app.projects.apply.service.loading.paths import LoadedPath, load_path
 from tondo.features import RequestView, ref
 from tondo.features.testing import ManualClock
 from tondo.training.gallery import MemoryGallery, ModelVersion, to_data

@@ -10,12 +10,12 @@ import pytest
 from tests.conftest import Tondo
 from tests.support.app.erasure_fixtures import ERASE, defined
 from tests.support.app.erasure_world import KEY, fill, values_of
-from tondo.app.cluster.service.kubernetes.pod_settings import build_pod_settings
-from tondo.app.diagnostics.service import doctor
+from tondo.app.cluster.lifecycle.service.kubernetes.pod_settings import build_pod_settings
 from tondo.app.errors import Conflict, SettingsError
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.installation.store_owner import check_online_stores, claim_online_stores
+from tondo.app.monitoring.diagnostics.service import doctor
 from tondo.features.online.backends import ONLINE_STORES, OnlineBackend, OnlineSettings
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.placement import markers

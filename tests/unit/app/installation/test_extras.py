@@ -16,10 +16,10 @@ from packaging.requirements import Requirement
 
 from tests.conftest import ROOT
 from tests.support.environments import requirements_of
-from tondo.app.diagnostics.service.doctor import _extras
 from tondo.app.errors import DefinitionError
 from tondo.app.installation.compose import open_platform
-from tondo.app.projects.service.loading.paths import load_path
+from tondo.app.monitoring.diagnostics.service.doctor import _extras
+from tondo.app.projects.apply.service.loading.paths import load_path
 from tondo.features.system.extras import EXTRA_BY_MODULE, install_hint
 
 WITHOUT = """
@@ -36,10 +36,10 @@ exec(sys.argv[2])
 TONDO = "from tondo.app.cli import run; sys.exit(run(sys.argv[3:]))"
 PARTS = """
 from tondo.actors.online import event_writer, feature_cache, prediction_writer, stream_worker
-from tondo.app.llm.service.ledger import redis_ledger_config
-from tondo.app.cluster.service import replica
-from tondo.app.cluster.service.loop import on_ray
-from tondo.app.diagnostics.service import status
+from tondo.app.serving.llm.service.ledger import redis_ledger_config
+from tondo.app.cluster.lifecycle.service import replica
+from tondo.app.cluster.lifecycle.service.loop import on_ray
+from tondo.app.monitoring.diagnostics.service import status
 from tondo.app.installation.compose import open_platform
 from tondo.training import run
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tondo.app.cluster.service.tls import check_running_tls, prepare_tls
+from tondo.app.cluster.lifecycle.service.tls import check_running_tls, prepare_tls
 from tondo.app.errors import Conflict, SettingsError
 from tondo.app.installation import node_environment
 from tondo.app.installation.cluster import Cluster, write_cluster

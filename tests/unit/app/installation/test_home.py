@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tondo.app.backup.service import standby
-from tondo.app.backup.service.copying import BackupCopier
-from tondo.app.backup.service.create import copy_home
-from tondo.app.erasure.service import indexes, locations
+from tondo.app.cluster.backup.service import standby
+from tondo.app.cluster.backup.service.copying import BackupCopier
+from tondo.app.cluster.backup.service.create import copy_home
+from tondo.app.governance.erasure.service import indexes, locations
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.home import Copied, home_paths
 

@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 
 from tests.support.loopback import answering
-from tondo.app.diagnostics.service.status import _actor_states
 from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.jobs import ray_jobs
@@ -27,6 +26,7 @@ from tondo.app.installation.jobs.ray_jobs import (
     unfinished_jobs,
     wait_for_job,
 )
+from tondo.app.monitoring.diagnostics.service.status import _actor_states
 
 
 def test_who_leaves_a_cluster_leaves_no_chore() -> None:

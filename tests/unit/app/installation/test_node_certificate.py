@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.support.authority import Authority
-from tondo.app.diagnostics.service.certificates import check_certificates
 from tondo.app.errors import BadInput
 from tondo.app.installation.node_certificate import issue_node_certificate
 from tondo.app.installation.settings import TlsSettings
+from tondo.app.monitoring.diagnostics.service.certificates import check_certificates
 from tondo.features.durations import DAY
 from tondo.features.system.clock import SystemClock
 

@@ -13,7 +13,7 @@ from tondo.app.errors import Conflict
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.table_owners import TABLE_PROJECT_KEY
 from tondo.app.operations.declaring import local_identity
-from tondo.app.projects import operations
+from tondo.app.projects.apply import operations
 from tondo.features import Entity, FeatureService, FeatureView, count
 from tondo.features.offline.lake import TableSpec
 

@@ -19,14 +19,14 @@ from tondo.app.catalog.names import assign_stored_names
 from tondo.app.catalog.resources import Resource, make
 from tondo.app.catalog.run_phases import SUCCEEDED
 from tondo.app.catalog.run_status import build_run_status, save_run
-from tondo.app.data.service.served_log import find_logged_row
+from tondo.app.data.features.service.served_log import find_logged_row
 from tondo.app.errors import Conflict, NotFound, TondoError
 from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.models.runs.service.run_ids import allocate_run_id
 from tondo.app.operations.declaring import Operation, local_identity
 from tondo.app.operations.permissions import require_role, strip_suggestions
-from tondo.app.projects import operations
-from tondo.app.resources import operations as resource_operations
-from tondo.app.runs.service.run_ids import allocate_run_id
+from tondo.app.projects.apply import operations
+from tondo.app.projects.resources import operations as resource_operations
 from tondo.features import Entity, FeatureService, FeatureView, count
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.values.naming import did_you_mean

@@ -15,7 +15,7 @@ from tondo.app.api.application import build_app
 from tondo.app.client.declarations import parameters_of
 from tondo.app.client.http import HttpTransport
 from tondo.app.client.store import Store
-from tondo.app.data.operations import loading as loading_operations
+from tondo.app.data.features.operations import loading as loading_operations
 from tondo.app.installation.compose import open_platform
 from tondo.app.operations import files_and_work
 from tondo.app.operations.declaring import Operation, is_body_model

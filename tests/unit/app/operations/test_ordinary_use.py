@@ -19,13 +19,13 @@ import tondo as python_api
 from tests.support.loopback import on_port
 from tondo.app.api import ray_jobs
 from tondo.app.api.application import build_app
-from tondo.app.audit.service.log import list_changes as audit_log
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
+from tondo.app.governance.audit.service.log import list_changes as audit_log
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs import ray_jobs as jobs
 from tondo.app.installation.jobs.submitters import Submitter, submitter_variables
-from tondo.app.runs.service.request import RunRequest, save_run_request
+from tondo.app.models.runs.service.request import RunRequest, save_run_request
 from tondo.features import BadInput, NotFound
 
 

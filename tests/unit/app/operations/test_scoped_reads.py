@@ -25,15 +25,15 @@ from tondo.app.api.project_metrics import visible_metric_lines
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.kinds import KINDS
 from tondo.app.catalog.resources import make
-from tondo.app.data.operations import joins as join_operations
-from tondo.app.data.service.prediction_table import LakePredictions
-from tondo.app.diagnostics.service import logs
-from tondo.app.diagnostics.service.project_status import to_doctor_findings, visible_rows
-from tondo.app.diagnostics.service.status import StatusRow
+from tondo.app.data.features.operations import joins as join_operations
+from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.installation.audit_log.record import record_change
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.installation.table_owners import TABLE_PROJECT_KEY
+from tondo.app.monitoring.diagnostics.service import logs
+from tondo.app.monitoring.diagnostics.service.project_status import to_doctor_findings, visible_rows
+from tondo.app.monitoring.diagnostics.service.status import StatusRow
 from tondo.app.operations.change_permissions import required_role_for_kind
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.project_lookup import PROJECT_LOOKUPS

@@ -46,12 +46,12 @@ from tondo.app.api.console.rendering import CONSOLE_PATH
 from tondo.app.api.refusals import Refusals
 from tondo.app.api.tracking.proxy import Tracking
 from tondo.app.api.tracking.recording import record_finished_run
-from tondo.app.audit.service.log import list_changes as audit_log
 from tondo.app.errors import TondoError
+from tondo.app.governance.audit.service.log import list_changes as audit_log
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs import ray_jobs as jobs
+from tondo.app.models.runs.service import training
 from tondo.app.operations.declaring import is_body_model
-from tondo.app.runs.service import training
 from tondo.app.times import format_time
 
 OWN = Target(TEAM)

@@ -18,13 +18,13 @@ from tests.support.app.reports import (
     render_pages,
 )
 from tests.support.training.comparisons import build_batch, compare
-from tondo.app.backtests.service import reports as backtests
 from tondo.app.errors import Usage
-from tondo.app.replay.service import reports as replays
-from tondo.app.replay.service.reports.sentences import format_value
+from tondo.app.models.backtests.service import reports as backtests
 from tondo.app.reports.numbers import format_number, format_pair, format_share
 from tondo.app.reports.text import Table, to_markdown
 from tondo.app.reports.time_chart import Estimate, TimeChart, TimeSeries
+from tondo.app.serving.replay.service import reports as replays
+from tondo.app.serving.replay.service.reports.sentences import format_value
 from tondo.app.terminal.text import escape_control_chars
 from tondo.training.evaluation_page.charts import Axis
 from tondo.training.package.answer import Answer

@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from tondo.app.models.commands import _metric_cells
+from tondo.app.models.registry.commands import _metric_cells
 from tondo.app.terminal.output import Output, echo, print_note, show_list, show_result
 from tondo.app.terminal.text import align_columns, format_cell, format_short_time
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tondo.app.runs.service.run import ProgressFormatter
+from tondo.app.models.runs.service.run import ProgressFormatter
 from tondo.app.terminal.progress import EtaEstimator, ProgressLogger, progress
 from tondo.training.progress import Progress
 

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from tests.conftest import Tondo
-from tondo.app.alerts.service.expected_data import expectation_alerts
 from tondo.app.installation.compose import open_platform
+from tondo.app.monitoring.alerts.service.expected_data import expectation_alerts
 from tondo.features import (
     DefinitionError,
     Entity,

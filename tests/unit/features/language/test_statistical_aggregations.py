@@ -15,7 +15,7 @@ import pytest
 
 import tondo.features as f
 from tests.support.features import online_world
-from tondo.app.erasure.service.feature_values import cell_key_columns, view_key_features
+from tondo.app.governance.erasure.service.feature_values import cell_key_columns, view_key_features
 from tondo.features.algebra.bytes import BinaryWriter
 from tondo.features.algebra.decay import Decayed, weight_at
 from tondo.features.algebra.ranking import Mode

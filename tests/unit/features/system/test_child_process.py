@@ -10,7 +10,7 @@ import psutil
 
 from tests.support.app.installation import wait_until
 from tests.support.paths import ROOT
-from tondo.app.cluster.service.processes import is_process_alive
+from tondo.app.cluster.lifecycle.service.processes import is_process_alive
 from tondo.features.system.child_process import end_with_parent
 
 PARENT = """

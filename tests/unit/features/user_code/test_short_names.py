@@ -11,7 +11,7 @@ import pytest
 from tests.support.features.function_sources import spec_from_source, temporary_functions
 from tests.support.paths import ROOT
 from tondo.app.errors import DefinitionError
-from tondo.app.projects.service.loading.execution import run_file
+from tondo.app.projects.apply.service.loading.execution import run_file
 from tondo.features.user_code.calls import call_row
 from tondo.features.user_code.child.short_names import PACKAGES
 

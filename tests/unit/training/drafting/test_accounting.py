@@ -12,7 +12,7 @@ from tests.support.app.relational_data import SHAPES, make_case
 from tests.support.features.workbooks import write_workbook
 from tests.support.training.drafting.accounting import check_accounting, read
 from tests.support.training.drafting.structure import ROWS, Drafter, draft, loans, random
-from tondo.app.starter.service.from_tables import create_from_tables
+from tondo.app.projects.starter.service.from_tables import create_from_tables
 from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.training.drafting.structure import ROWS, Draft, days, draft, loans, random
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.from_tables import create_from_tables
+from tondo.app.projects.starter.service.from_tables import create_from_tables
 from tondo.features.reading.format import Format
 
 __all__ = ["draft", "random"]

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.features.workbooks import write_workbook
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.from_tables import create_from_tables
+from tondo.app.projects.starter.service.from_tables import create_from_tables
 from tondo.features.durations import DAY, MINUTE
 from tondo.features.reading.format import Format
 

@@ -16,7 +16,7 @@ import pytest
 from tests.conftest import Tondo
 from tests.support.findings.texts import finding_texts
 from tondo import open as open_store
-from tondo.app.starter.service.from_tables import create_from_tables
+from tondo.app.projects.starter.service.from_tables import create_from_tables
 from tondo.features.reading.format import Format
 
 START = datetime(2026, 1, 1, tzinfo=UTC)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.from_tables import create_from_tables
+from tondo.app.projects.starter.service.from_tables import create_from_tables
 from tondo.features.reading.format import Format
 
 

@@ -11,7 +11,7 @@ import tondo
 from tests.support.app.relational_data import EXPORTS, SHAPES, make_case
 from tests.support.training.drafting.accounting import check_accounting
 from tests.support.training.drafting.prepare_script import check_prepare_script
-from tondo.app.starter.service.from_tables import create_from_tables
+from tondo.app.projects.starter.service.from_tables import create_from_tables
 from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
 

@@ -9,7 +9,7 @@ import pandas as pd
 import pytest
 
 from tests.support.training.drafting.doubts import make_orders, run_init
-from tondo.app.starter.service.from_tables import create_from_tables
+from tondo.app.projects.starter.service.from_tables import create_from_tables
 from tondo.features.reading.file_order import build_file_sort_key
 from tondo.features.reading.format import Format
 

@@ -21,7 +21,7 @@ from tests.support.training.drafting.structure import (
     write,
 )
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.from_tables import create_from_tables
+from tondo.app.projects.starter.service.from_tables import create_from_tables
 from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
 

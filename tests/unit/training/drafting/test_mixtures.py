@@ -9,7 +9,7 @@ import pandas as pd
 import pytest
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.from_tables import create_from_tables
+from tondo.app.projects.starter.service.from_tables import create_from_tables
 from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.training.drafting.structure import ROWS, Draft, days, loans, random, write
-from tondo.app.projects.service.loading.paths import load_library
+from tondo.app.projects.apply.service.loading.paths import load_library
 from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
 from tondo.training.drafting.project import draft_project

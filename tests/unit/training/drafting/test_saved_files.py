@@ -30,7 +30,7 @@ from tests.support.training.drafting.saved_files import (
 )
 from tondo import open as open_store
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.templates import create_project
+from tondo.app.projects.starter.service.templates import create_project
 from tondo.features.reading.format import Format
 from tondo.training.drafting.options.column_names import find_column
 from tondo.training.drafting.read.stage import read_tables

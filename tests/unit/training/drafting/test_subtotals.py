@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.training.drafting.structure import days, draft, random
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.from_tables import create_from_tables
+from tondo.app.projects.starter.service.from_tables import create_from_tables
 from tondo.features.reading.format import Format
 
 __all__ = ["draft", "random"]

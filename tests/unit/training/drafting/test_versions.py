@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.training.drafting.doubts import make_orders, run_init
 from tests.support.training.drafting.versions import joined, versions
-from tondo.app.starter.service.from_tables import create_from_tables
+from tondo.app.projects.starter.service.from_tables import create_from_tables
 from tondo.features import days
 from tondo.features.reading.format import Format
 from tondo.training.drafting.read.stage import read_tables

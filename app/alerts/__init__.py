@@ -1,1 +1,0 @@
-"""Alerts: checks, history, silences, and delivery to receivers."""

@@ -1,1 +1,0 @@
-"""Automation: schedules, rules and maintenance jobs."""

@@ -1,1 +1,0 @@
-"""Backtests: the command, the Python API and the reports. ``runs`` executes them."""

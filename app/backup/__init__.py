@@ -1,1 +1,0 @@
-"""Backs up the Tondo home directory while the platform runs, and restores it."""

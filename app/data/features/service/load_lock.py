@@ -1,0 +1,31 @@
+"""Locks that serialize concurrent loads for the checks of quotas and duplicates."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+
+from tondo.app.governance.quotas import StorageQuota
+from tondo.app.installation.compose import Platform
+from tondo.features.definitions.sources import Source
+from tondo.features.system.file_locks import file_lock
+
+
+@contextmanager
+def project_ingest_lock(quota: StorageQuota) -> Iterator[None]:
+    """Serializes a project's loads. Hold this lock from the quota check until the commit."""
+    with _file_lock(quota.platform, quota.project) if quota.quotas else nullcontext():
+        yield
+
+
+@contextmanager
+def table_ingest_lock(platform: Platform, source: Source) -> Iterator[None]:
+    """Serializes loads into a source's table, so that each is compared with those before it."""
+    with _file_lock(platform, f"@{source.table}"):
+        yield
+
+
+def _file_lock(platform: Platform, name: str) -> AbstractContextManager[object]:
+    folder = platform.home.run / "loads"
+    folder.mkdir(parents=True, exist_ok=True)
+    return file_lock(folder / f"{name}.lock")

@@ -1,1 +1,0 @@
-"""Deployments: validation, rollouts, dedicated replicas, and requests to served models."""

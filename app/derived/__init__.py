@@ -1,1 +1,0 @@
-"""Runs the derivation of tables: order, locks, quotas and Ray jobs."""

@@ -1,1 +1,0 @@
-"""Reports on the platform: status, doctor, logs, metrics, SLOs and the overview."""

@@ -1,1 +1,0 @@
-"""Feature discovery: listing, search and lineage."""

@@ -1,1 +1,0 @@
-"""Predictions outside the cluster: ``tondo.load`` and ``tondo serve``."""

@@ -1,1 +1,0 @@
-"""Erases all data about one entity and records a proof of erasure."""

@@ -1,1 +1,0 @@
-"""A/B and shadow experiments that compare versions of a served model."""

@@ -1,1 +1,0 @@
-"""The platform's side of ``tondo serve --follow``."""

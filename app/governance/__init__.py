@@ -1,0 +1,1 @@
+"""Governance: API keys, the audit log, quotas and erasure."""

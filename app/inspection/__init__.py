@@ -1,1 +1,0 @@
-"""Looks into trained versions: importances, test rows, and comparisons on the same rows."""

@@ -1,1 +1,0 @@
-"""Creates, lists and revokes API keys."""

@@ -1,1 +1,0 @@
-"""Manages the GenAI Gateway: its keys, spending, prompts, batches and evaluations."""

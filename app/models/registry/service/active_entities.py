@@ -1,0 +1,148 @@
+"""Selects the entities to score with a model that was trained on rows at regular times."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from functools import partial
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.access.roles import Identity
+from tondo.app.catalog.view_versions import version_grid
+from tondo.app.data.features import RowLineage, check_derived_table
+from tondo.app.errors import BadInput, NotFound
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.pending_erasures import wait_for_erasures
+from tondo.app.projects.apply import check_source_readable
+from tondo.features.batch.timeline import format_time
+from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.labels import Label
+from tondo.features.definitions.periods import Period, format_period
+from tondo.features.definitions.schedule import Schedule
+from tondo.features.definitions.sources import Source
+from tondo.features.durations import DAY, Duration
+from tondo.features.findings import Finding
+from tondo.features.labels.coverage import measure_coverage
+from tondo.features.labels.regular_rows import regular_rows
+from tondo.features.language.aggregate_functions import count
+from tondo.features.offline.training_set import staging_folder
+from tondo.features.values.naming import short_name
+from tondo.training.gallery import ModelVersion
+from tondo.training.package.python_functions import reject_functions
+
+_ONCE = Duration(20 * 365 * int(DAY) + 1)
+"""An interval so long that a schedule has hardly any time besides its anchor.
+
+It is not a whole number of days, which would follow the clock changes of a zone.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class ActiveEntities:
+    """One row per entity, with its key and the time to score it at."""
+
+    rows: pa.Table
+    time_column: str
+    origin: RowLineage
+    remarks: tuple[Finding, ...]
+
+
+def select_active_entities(
+    platform: Platform, caller: Identity, version: ModelVersion, at: int | None
+) -> ActiveEntities:
+    """Selects the entities that would get a training row at ``at`` (UTC µs).
+
+    The time defaults to now, or to the end of the data if that is earlier: in an old export, every
+    entity would seem to have left. Raises BadInput, NotFound or Forbidden.
+    """
+    if (population := version.inputs.get("population")) is None:
+        raise BadInput(
+            f"{version.name} needs rows to score, because it was not trained with Spine(every=…)",
+            "Pass a file or table with keys and timestamps: --spine FILE, or rows= in Python.",
+        )
+    wait_for_erasures(platform.home)
+    open_source, lake = partial(_open_source, platform, caller, version), platform.lake()
+    source = dated_source = open_source(population["source"], population["table"])
+    schedule, now = Schedule(**population["schedule"]), platform.clock.now()
+    keys, time_column, where = (
+        population["keys"],
+        population["time"],
+        from_data(population["where"]),
+    )
+    reject_functions(f"where= of {version.name}", where)  # the version may have been imported
+    if schedule.active_within is None:  # as in training, the times end with the label's events
+        dated_source = open_source(population["label_source"], population["label_table"])
+    events = Label(dated_source, count(), within=schedule.every, on=(), wait=Duration(0))
+    coverage = measure_coverage(events, lake, now=now)
+    if coverage.until is None:
+        hint = f"Run: tondo features ingest {dated_source.name} FILE"
+        raise BadInput(f"source {dated_source.name!r} has no events", hint)
+    grid, requested_time = version_grid(version), now if at is None else at
+    end = grid.around(coverage.until)[2] if grid else _end_of_data(schedule, coverage.until)
+    requested_time = grid.floor(requested_time) if grid else requested_time
+    time = min(requested_time, end) if at is None else requested_time
+    with staging_folder(platform.home.training_sets) as scratch:
+        rows = regular_rows(
+            source,
+            keys,
+            replace(schedule, every=_ONCE, anchor=time),
+            lake,
+            time_column=time_column,
+            where=where,
+            snapshots=coverage.snapshots,
+            now=now,
+            until=time,
+            scratch=scratch,
+        )
+    rows = rows.filter(pc.equal(rows[time_column].cast(pa.int64()), time))
+    period = f"in the {format_period(schedule.active_within)} " if schedule.active_within else ""
+    condition = f"an event of {source.name} {period}before {format_time(time)}"
+    if not rows.num_rows:
+        span = f"{format_time(coverage.start)} and {format_time(end)}"
+        raise BadInput(f"no entity has {condition}", f"Set --at to a time between {span}.")
+    remarks = [Finding("row-selection", f"Scored each entity with {condition}.")]
+    if requested_time > end:
+        effect = "entities may seem less active than they are"
+        if at is None:
+            effect = "the predictions are for that date. To choose another time, set --at"
+        remarks.append(
+            Finding(
+                "old-data",
+                f"{dated_source.name} ends at {format_time(coverage.until)}, so {effect}.",
+                subject=dated_source.name,
+            )
+        )
+    origin = RowLineage(source.table, {key: key for key in keys}, version.family)
+    return ActiveEntities(rows, time_column, origin, tuple(remarks))
+
+
+def _end_of_data(schedule: Schedule, last_event: int) -> int:
+    """Returns the first time after the last event that has the training rows' time of day."""
+    step = min(Period.of(schedule.every).longest, int(DAY))
+    times = replace(schedule, every=Duration(step)).times(last_event + 1, last_event + 3 * step)
+    return int(times[0])
+
+
+def _open_source(
+    platform: Platform, caller: Identity, version: ModelVersion, name: str, table: str
+) -> Source:
+    """Finds an applied source, and checks that the caller may read it and that it is usable."""
+    with platform.catalog() as catalog:
+        family = catalog.find("ModelFamily", version.family)
+    # The family's project comes first, because stored names vary between installations.
+    project = family.resource.project if family else ""
+    stored_name = platform.names("Source").find_stored_name(project, "Source", name)
+    sources = platform.library().sources()
+    matches = [each for each in sources if each.name == stored_name] or [
+        each for each in sources if each.table == table and name in ("", short_name(each.name))
+    ]
+    if not matches:
+        raise NotFound(
+            f"source {name or table!r} of {version.name} not found",
+            "Add it to definitions.py and run tondo apply, or pass the rows with --spine.",
+        )
+    source = min(matches, key=lambda each: each.event_time != version.inputs["population"]["time"])
+    check_source_readable(platform, caller, source)
+    check_derived_table(platform, source.table)
+    return source

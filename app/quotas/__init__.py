@@ -1,1 +1,0 @@
-"""Per-project quotas for resource counts, data volume and training time."""

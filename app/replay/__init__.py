@@ -1,1 +1,0 @@
-"""Replays logged requests: reproduces their predictions, and compares them with a candidate."""

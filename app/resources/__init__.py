@@ -1,1 +1,0 @@
-"""Resource management: ``tondo get``, ``describe``, ``why``, ``wait`` and ``delete``."""

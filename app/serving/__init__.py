@@ -1,0 +1,1 @@
+"""Serving: deployments, what tests them, and replicas outside the platform."""

@@ -1,1 +1,0 @@
-"""Service levels: request counts, availability and error budgets."""

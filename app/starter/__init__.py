@@ -1,1 +1,0 @@
-"""``tondo init`` and ``tondo deploy``, which create and deploy a starter project."""

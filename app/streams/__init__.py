@@ -1,1 +1,0 @@
-"""Streams: event intake, stream workers and Kafka topics."""

@@ -1,1 +1,0 @@
-"""Stores, uploads and authorizes the code in feature definitions."""
