@@ -11,6 +11,7 @@ from tondo.app.control.service import ControlService
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.installation.cluster import NAMESPACE, Cluster, connect
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.version import RELEASE
 from tondo.training.gallery import (
     AliasMove,
@@ -35,7 +36,7 @@ class Control(Protocol):
 
 
 @contextmanager
-def control(platform: Platform, who: str) -> Iterator[Control]:
+def control(platform: MetadataAndLake, who: str) -> Iterator[Control]:
     """Connects to the control actor, or to an in-process service if the platform is down.
 
     Raises Conflict if another process holds the catalog's write lock, or if the running platform

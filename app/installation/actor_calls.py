@@ -8,7 +8,7 @@ from typing import Any
 
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.installation.cluster import NAMESPACE, Cluster, connect
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.installation import Installation
 from tondo.features.errors import Interrupted
 
 ActorCall = Callable[[Any], Any]
@@ -37,7 +37,7 @@ class ActorCaller:
 
     def __init__(
         self,
-        platform: Platform,
+        platform: Installation,
         cluster: Cluster,
         *,
         timeout_s: float | None = _CALL_TIMEOUT_S,

@@ -9,7 +9,9 @@ import orjson
 from tondo.app.catalog.inventory import Inventory
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
+from tondo.app.installation.stores.metadata import MetadataStores
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.sources import Source
 from tondo.features.erasures.erased_keys import ErasedKeys
@@ -22,7 +24,7 @@ from tondo.features.offline.tables.lake_events import LakeEvents, with_table_sch
 
 
 def sources_with_keys(
-    platform: Platform, ledger: ErasureLedger, changed: Sequence[Resource]
+    platform: MetadataStores, ledger: ErasureLedger, changed: Sequence[Resource]
 ) -> list[tuple[Source, str, KeyColumns]]:
     """Returns the changed sources that had an erased key so far, with its rule and columns."""
     with platform.catalog() as catalog:
@@ -40,7 +42,7 @@ def sources_with_keys(
 
 
 def check_keeps_key(
-    platform: Platform, source: Source, rule: ErasureRule, former: KeyColumns
+    platform: OfflineStores, source: Source, rule: ErasureRule, former: KeyColumns
 ) -> None:
     """Raises Conflict if a source no longer has any of a rule's key columns."""
     if rule.entity_names and not _has_key(platform, source, rule):
@@ -53,7 +55,7 @@ def check_keeps_key(
         )
 
 
-def _has_key(platform: Platform, source: Source, rule: ErasureRule) -> bool:
+def _has_key(platform: OfflineStores, source: Source, rule: ErasureRule) -> bool:
     candidates = rule.columns_of(source)
     if not candidates or source.schema is None:
         return bool(candidates)
@@ -64,7 +66,10 @@ def _has_key(platform: Platform, source: Source, rule: ErasureRule) -> bool:
 
 
 def check_no_erased_rows(
-    platform: Platform, ledger: ErasureLedger, source: Source, new_columns: Sequence[KeyColumns]
+    platform: OfflineStores,
+    ledger: ErasureLedger,
+    source: Source,
+    new_columns: Sequence[KeyColumns],
 ) -> None:
     """Raises Conflict if rows of erased keys got in before their column was known as a key."""
     key_names = {
@@ -93,9 +98,9 @@ def check_no_erased_rows(
         )
 
 
-def reported_tables(platform: Platform, inventory: Inventory) -> set[str]:
+def reported_tables(home: Home, inventory: Inventory) -> set[str]:
     """Returns the tables in which incomplete erasures may have left keys, with their inputs."""
-    proofs = (orjson.loads(path.read_bytes()) for path in platform.home.erasures.glob("*.json"))
+    proofs = (orjson.loads(path.read_bytes()) for path in home.erasures.glob("*.json"))
     tables = {table for proof in proofs for table in proof.get("unresolvedTables", ())}
     sources = (source for source in inventory.current_sources() if source.table in tables)
     return {each.table for source in sources for each in (source, *upstream_sources(source))}

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome, uses_servers
+from tondo.app.installation.settings import Settings
 from tondo.features.durations import MINUTE
 
 if TYPE_CHECKING:
@@ -30,11 +31,11 @@ CREATE TABLE chunk (
 """
 
 
-def open_audit_chunks(platform: Platform) -> SharedSchema:
+def open_audit_chunks(settings: Settings) -> SharedSchema:
     """Returns a session for ``send_chunk``, which connects when it is first used."""
     from tondo.app.installation.postgres_shared import SharedSchema
 
-    return SharedSchema(platform.settings.state, "tondo_llm_audit", _TABLES_SQL)
+    return SharedSchema(settings.state, "tondo_llm_audit", _TABLES_SQL)
 
 
 def send_chunk(chunks: SharedSchema, file: str, start: int, lines: bytes, now: int) -> None:
@@ -52,10 +53,14 @@ def collect_gateway_audit(platform: Platform) -> dict[str, int]:
     Raises Unavailable if the state database is down.
     """
     home = LlmHome.of(platform)
-    if not home.config.exists() or platform.home.copied.exists() or not uses_servers(platform):
+    if (
+        not home.config.exists()
+        or platform.home.copied.exists()
+        or not uses_servers(platform.settings)
+    ):
         return {}
     query = b"SELECT start, lines FROM chunk WHERE file = $1 AND stop > $2 ORDER BY start LIMIT 64"
-    with closing(open_audit_chunks(platform)) as chunks, chunks.transaction() as db:
+    with closing(open_audit_chunks(platform.settings)) as chunks, chunks.transaction() as db:
         ends = dict(db.execute(b"SELECT file, max(stop) FROM chunk GROUP BY file").fetchall())
         for name, end in ends.items():
             path = home.audit / Path(name).name
@@ -75,7 +80,7 @@ def saving_gateway_audit(platform: Platform) -> Iterator[None]:
     yield
     if ends:
         sent_before = platform.clock.now() - MIN_RETENTION
-        with closing(open_audit_chunks(platform)) as chunks, chunks.transaction() as db:
+        with closing(open_audit_chunks(platform.settings)) as chunks, chunks.transaction() as db:
             db.cursor().executemany(
                 b"DELETE FROM chunk WHERE file = $1 AND stop <= $2 AND sent_at < $3",
                 [(name, end, sent_before) for name, end in ends.items()],

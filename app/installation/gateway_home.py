@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tondo.app.installation.compose import Platform
-from tondo.app.installation.settings import single_node_settings
+from tondo.app.installation.settings import Settings, single_node_settings
+from tondo.app.installation.stores.installation import Installation
 
 
 class LlmHome:
@@ -28,11 +28,11 @@ class LlmHome:
         self.spending = root / "spending.db"
 
     @classmethod
-    def of(cls, platform: Platform) -> LlmHome:
+    def of(cls, platform: Installation) -> LlmHome:
         """Returns the gateway's paths for an installation."""
         return cls(platform.home.root / "llm")
 
 
-def uses_servers(platform: Platform) -> bool:
+def uses_servers(settings: Settings) -> bool:
     """Whether all stores are on servers, so that the gateway's state must be there too."""
-    return bool(platform.settings.state.url) and not single_node_settings(platform.settings)
+    return bool(settings.state.url) and not single_node_settings(settings)

@@ -15,7 +15,7 @@ from tondo.serving.errors import ServerError
 if TYPE_CHECKING:
     import httpx
 
-    from tondo.app.installation.compose import Platform
+    from tondo.app.installation.stores.installation import Installation
 
 _TIMEOUT_S = 30.0
 _JSON_HEADERS = {"Content-Type": "application/json"}
@@ -36,7 +36,7 @@ def instance_header(home: str) -> tuple[str, str]:
 
 
 @contextmanager
-def open_client(platform: Platform) -> Iterator[httpx.Client]:
+def open_client(platform: Installation) -> Iterator[httpx.Client]:
     """Opens an HTTP client for the running platform, authenticated with the operator key.
 
     Raises Unavailable if the platform is not running.
@@ -62,7 +62,7 @@ def open_client(platform: Platform) -> Iterator[httpx.Client]:
         yield client
 
 
-def post_to_service(platform: Platform, path: str, body: Any) -> Any:
+def post_to_service(platform: Installation, path: str, body: Any) -> Any:
     """Posts JSON to the service and returns the decoded response; raises on an error status.
 
     Raises Unavailable if the service is not responding.

@@ -10,7 +10,7 @@ import orjson
 from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.features.values.naming import did_you_mean
 
 REQUEST_FILE = "asked.json"
@@ -25,7 +25,7 @@ def requested_family(folder: Path) -> str | None:
         return None
 
 
-def find_stored_run(platform: Platform, reference: str) -> StoredResource:
+def find_stored_run(platform: MetadataStores, reference: str) -> StoredResource:
     """Finds a run by name, unique name suffix, or the model version that it produced.
 
     Versions have the form ``FAMILY[:VERSION|@ALIAS]``. Raises NotFound if no run matches.

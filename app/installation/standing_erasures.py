@@ -14,13 +14,16 @@ from itertools import chain
 from tondo.app.catalog.inventory import INVENTORY_KINDS, EntityId, Inventory
 from tondo.app.catalog.key_lineage import KeyLineage
 from tondo.app.catalog.resources import Resource, StoredResource
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.erasure_checks import (
     check_keeps_key,
     check_no_erased_rows,
     reported_tables,
     sources_with_keys,
 )
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.metadata import MetadataStores
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
@@ -31,7 +34,7 @@ from tondo.features.system.file_locks import file_lock
 
 
 @contextmanager
-def edit_ledger(platform: Platform) -> Iterator[ErasureLedger]:
+def edit_ledger(platform: OfflineStores) -> Iterator[ErasureLedger]:
     """Yields the ledger under a lock, and saves it afterward."""
     platform.home.run.mkdir(parents=True, exist_ok=True)
     with file_lock(platform.home.run / "erased-keys.lock"):
@@ -39,7 +42,7 @@ def edit_ledger(platform: Platform) -> Iterator[ErasureLedger]:
         ledger.save()
 
 
-def has_erasures(platform: Platform) -> bool:
+def has_erasures(platform: OfflineStores) -> bool:
     """Whether any key has been erased."""
     return platform.has_lake and bool(ErasureLedger(platform.lake()).rules)
 
@@ -85,7 +88,7 @@ def rule_lineage(inventory: Inventory, rule: ErasureRule, *, include: bool = Fal
     return KeyLineage(inventory, entity, choices, project=project)
 
 
-def follow_definitions(platform: Platform) -> None:
+def follow_definitions(platform: MetadataAndLake) -> None:
     """Updates the rules from the applied definitions. This also upgrades their format."""
     if has_erasures(platform):
         with edit_ledger(platform) as ledger:
@@ -94,7 +97,7 @@ def follow_definitions(platform: Platform) -> None:
 
 @contextmanager
 def keeping_erasures(
-    platform: Platform, changed: Sequence[Resource], deleted: Collection[str]
+    platform: MetadataAndLake, changed: Sequence[Resource], deleted: Collection[str]
 ) -> Iterator[None]:
     """Makes the rules hold for a change of definitions before the block applies it.
 
@@ -112,7 +115,7 @@ def keeping_erasures(
             for source, name, columns in had_keys:
                 check_keeps_key(platform, source, ledger.rules[name], columns)
             # To finish an erasure that reported such rows, their column must get its view first.
-            reported = reported_tables(platform, planned) if new_columns else set()
+            reported = reported_tables(platform.home, planned) if new_columns else set()
             for source in planned.current_sources():
                 if source.has_lake_table and source.table not in reported:
                     check_no_erased_rows(platform, ledger, source, new_columns)
@@ -122,7 +125,9 @@ def keeping_erasures(
         follow_definitions(platform)
 
 
-def follow_drafts(platform: Platform, definitions: Iterable[Definition], project: str) -> None:
+def follow_drafts(
+    platform: MetadataAndLake, definitions: Iterable[Definition], project: str
+) -> None:
     """Makes the rules hold for a project's unapplied definitions, which have their stored names.
 
     A draft must not decide which rows an applied source has. Raises Conflict if it would read
@@ -152,7 +157,7 @@ def follow_drafts(platform: Platform, definitions: Iterable[Definition], project
 
 
 def _read_inventory(
-    platform: Platform, changed: Sequence[Resource] = (), deleted: Collection[str] = ()
+    platform: MetadataStores, changed: Sequence[Resource] = (), deleted: Collection[str] = ()
 ) -> Inventory:
     """Returns the definitions as they will be after a change."""
     with platform.catalog() as catalog:
@@ -169,7 +174,9 @@ def _all_addresses(inventory: Inventory) -> set[str]:
     return {a for each in chain(*inventory.sources.values()) for a in source_addresses(each.item)}
 
 
-def _follow(platform: Platform, ledger: ErasureLedger, inventory: Inventory) -> list[KeyColumns]:
+def _follow(
+    platform: Installation, ledger: ErasureLedger, inventory: Inventory
+) -> list[KeyColumns]:
     """Updates each rule's columns at the addresses of known sources, and returns the new ones."""
     addresses, now, new_columns = _all_addresses(inventory), platform.clock.now(), []
     for rule in ledger.rules.values():
@@ -191,7 +198,7 @@ def _follow(platform: Platform, ledger: ErasureLedger, inventory: Inventory) -> 
     return new_columns
 
 
-def _identify_entities(platform: Platform, ledger: ErasureLedger) -> None:
+def _identify_entities(platform: MetadataStores, ledger: ErasureLedger) -> None:
     """Finds the entities of rules from format 1, before unapplied definitions can mislead that."""
     if any(rule.entity is None for rule in ledger.rules.values()):
         _follow(platform, ledger, _read_inventory(platform))

@@ -18,7 +18,7 @@ from tondo.app.catalog.namespaces import (
 )
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX
 from tondo.features.offline.lake import MARK_PREFIX
 from tondo.features.values.naming import declared_table
@@ -27,7 +27,7 @@ from tondo.serving.prediction_logs.buffer import LOG_PREFIX, base_table_name, ta
 _OWNER_KINDS = ("Chain", "ModelFamily", "Project", "Source")
 
 
-def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
+def check_new_tables(platform: MetadataAndLake, resources: Sequence[Resource]) -> None:
     """Raises Conflict if the resources would claim a table that another project owns.
 
     Only sources can share a table. Resources that were already applied are not rejected.
@@ -67,7 +67,7 @@ def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
             )
 
 
-def predictions_table(platform: Platform, project: str, name: str) -> str:
+def predictions_table(platform: MetadataAndLake, project: str, name: str) -> str:
     """Returns a project's batch predictions table, prefixed if another project owns ``name``.
 
     Raises Conflict if the table is reserved for dead letters or a prediction log.
@@ -87,7 +87,7 @@ def predictions_table(platform: Platform, project: str, name: str) -> str:
     return table
 
 
-def resolve_batch_table(platform: Platform, project: str, name: str) -> str | None:
+def resolve_batch_table(platform: MetadataAndLake, project: str, name: str) -> str | None:
     """Resolves a project's batch prediction table name, or returns None if it does not exist."""
     return (
         _TableOwners(platform).resolve_batch_table(project, name)
@@ -109,7 +109,7 @@ def _source_table_name(resource: Resource) -> str:
 class _TableOwners:
     """Looks up which projects own a table, as if the ``added`` resources were applied."""
 
-    def __init__(self, platform: Platform, added: Iterable[Resource] = ()) -> None:
+    def __init__(self, platform: MetadataAndLake, added: Iterable[Resource] = ()) -> None:
         self._platform = platform
         with platform.catalog() as catalog:
             current_resources, former_sources = (

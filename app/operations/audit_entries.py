@@ -14,7 +14,7 @@ from tondo.app.catalog.run_phases import CANCELLED
 from tondo.app.errors import TondoError
 from tondo.app.installation.audit_log.entries import DONE, DRY_RUN, FAILED
 from tondo.app.installation.audit_log.record import PLATFORM_KIND
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 
 _KIND_BY_PARAMETER = {
     "adapter": "Adapter",
@@ -34,7 +34,7 @@ _MAX_VALUE_LENGTH, _MAX_SUMMARY_LENGTH = 200, 500
 
 
 def audit_subject(
-    platform: Platform,
+    platform: MetadataStores,
     route: str,
     path_params: Mapping[str, str],
     body: BaseModel | None,

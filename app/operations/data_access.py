@@ -10,8 +10,8 @@ from tondo.app.catalog.automation_rights import unshared_data_error
 from tondo.app.catalog.data_rights import DataRights
 from tondo.app.catalog.model_versions import find_version
 from tondo.app.errors import NotFound
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.run_lookup import find_stored_run
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.operations.project_lookup import projects_by_family
 from tondo.serving.arms.split import strip_arm_suffix
 from tondo.serving.inputs.policy import index_by_model
@@ -34,7 +34,7 @@ DATA_PARAMETERS = frozenset({*_KINDS_BY_PARAMETER, *_VERSION_PARAMETERS, "run"})
 class DataAccess:
     """A caller's rights to data. The ``require`` methods raise Forbidden."""
 
-    def __init__(self, platform: Platform, caller: Identity) -> None:
+    def __init__(self, platform: MetadataAndLake, caller: Identity) -> None:
         self._platform, self._caller = platform, caller
         roots = [each.strip() for each in platform.settings.lake.outside.split(",") if each.strip()]
         with platform.catalog() as catalog:
@@ -88,7 +88,9 @@ class DataAccess:
         return self.rights.can_read_plan(parse_manifest(manifest).full_plan)
 
 
-def logged_features_filter(platform: Platform, caller: Identity) -> Callable[[str, int], bool]:
+def logged_features_filter(
+    platform: MetadataAndLake, caller: Identity
+) -> Callable[[str, int], bool]:
     """Returns a predicate for whether the caller can see a family's log.
 
     It raises Forbidden if they can, but may not read the features that this version has logged.

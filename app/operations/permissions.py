@@ -12,6 +12,7 @@ from tondo.app.access.roles import ALL_PROJECTS, KEY_PREFIX, Identity, Role
 from tondo.app.catalog.specs import AdapterSpec, DeploymentSpec
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.operations.project_lookup import (
     describe_path_subject,
     projects_by_family,
@@ -130,7 +131,7 @@ def filter_visible(
 
 
 def check_alias_owner(
-    platform: Platform, identity: Identity, spec: AdapterSpec | DeploymentSpec
+    platform: MetadataStores, identity: Identity, spec: AdapterSpec | DeploymentSpec
 ) -> None:
     """Requires the owner role in the model's project if the deployment tracks an alias.
 

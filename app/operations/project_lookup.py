@@ -14,6 +14,7 @@ from tondo.app.errors import TondoError
 from tondo.app.installation.audit_log.record import MLFLOW_KIND
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.run_lookup import find_stored_run
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.operations.route import ESCAPED_SLASH
 from tondo.training.gallery import read_reference
 
@@ -41,13 +42,13 @@ def describe_path_subject(path_params: Mapping[str, str]) -> tuple[str, str]:
     return next(nouns, ""), '" or "'.join(dict.fromkeys(path_params[name] for name in arguments))
 
 
-def projects_by_family(platform: Platform) -> Mapping[str, str]:
+def projects_by_family(platform: MetadataStores) -> Mapping[str, str]:
     """Maps each model family to its project."""
     with platform.catalog() as catalog:
         return {family.name: family.project for family in catalog.resources("ModelFamily")}
 
 
-def subject_project_lookup(platform: Platform) -> Callable[[str], str]:
+def subject_project_lookup(platform: MetadataStores) -> Callable[[str], str]:
     """Returns a function that maps an audit subject to its project, or to "" if deleted."""
 
     @cache
@@ -64,7 +65,7 @@ def subject_project_lookup(platform: Platform) -> Callable[[str], str]:
     return find_project
 
 
-def family_project(platform: Platform, family: str) -> str:
+def family_project(platform: MetadataStores, family: str) -> str:
     """Returns a model family's project, or "" if the family was never applied."""
     with platform.catalog() as catalog:
         stored_family = catalog.find("ModelFamily", family)
@@ -78,7 +79,7 @@ def resource_project(resource: Resource, family_projects: Mapping[str, str]) -> 
     return resource.name if resource.kind == "Project" else resource.project
 
 
-def _find_project(platform: Platform, resource: Resource) -> str:
+def _find_project(platform: MetadataStores, resource: Resource) -> str:
     """Returns a resource's project without loading every model family."""
     model = resource.spec["model"] if resource.kind == "Run" else ""
     return resource_project(resource, {model: family_project(platform, model)} if model else {})
@@ -88,7 +89,7 @@ def _resource_lookup(kind: str, argument: str) -> ProjectLookup:
     return lambda platform, path: _find_resource_project(platform, kind, path[argument])
 
 
-def _find_resource_project(platform: Platform, kind: str, name: str) -> str:
+def _find_resource_project(platform: MetadataStores, kind: str, name: str) -> str:
     """Returns a resource's project. Also finds deleted resources, which can be restored."""
     with platform.catalog() as catalog:
         stored_resource, events = catalog.find(kind, name), catalog.events(kind, name)
@@ -101,7 +102,7 @@ def _find_resource_project(platform: Platform, kind: str, name: str) -> str:
     return _find_project(platform, resource)
 
 
-def _find_view_project(platform: Platform, name: str) -> str:
+def _find_view_project(platform: MetadataStores, name: str) -> str:
     """Returns the project that owns the feature view or request view with this name."""
     with platform.catalog() as catalog:
         is_feature_view = catalog.find("RequestView", name) is None
@@ -115,7 +116,7 @@ def _family_lookup(argument: str) -> ProjectLookup:
     return lambda platform, path: family_project(platform, read_reference(path[argument])[0])
 
 
-def resolve_path_names(platform: Platform, path_params: Mapping[str, str]) -> dict[str, str]:
+def resolve_path_names(platform: MetadataStores, path_params: Mapping[str, str]) -> dict[str, str]:
     """Resolves the resource names in a request path to their globally unique stored names."""
     kinds = (
         _KIND_BY_PARAMETER

@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 from tondo.app.access.roles import ALL_PROJECTS, Identity
 from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.resources import Resource
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 
 
 def projects_under_quota(identity: Identity, resource: Resource) -> frozenset[str]:
@@ -21,7 +21,7 @@ def projects_under_quota(identity: Identity, resource: Resource) -> frozenset[st
 
 
 def quota_projects_in_path(
-    platform: Platform, identity: Identity, path_params: Mapping[str, str]
+    platform: MetadataStores, identity: Identity, path_params: Mapping[str, str]
 ) -> frozenset[str]:
     """Returns the caller's projects covered by the quota that a request path references."""
     if "name" not in path_params or parse_kind(path_params["kind"]) != "Quota":

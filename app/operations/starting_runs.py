@@ -6,14 +6,14 @@ import re
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.errors import NotFound
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.run_lookup import requested_family
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.operations.project_lookup import family_project
 
 _RUN_ID_PATTERN = re.compile(r"\w[\w.-]*")
 
 
-def check_run_recorded(platform: Platform, identity: Identity, run_id: str) -> None:
+def check_run_recorded(platform: MetadataStores, identity: Identity, run_id: str) -> None:
     """Raises NotFound if a submitted run has not been recorded in the catalog yet.
 
     Clients start polling immediately after submitting a run. If the caller has access to the run's

@@ -200,6 +200,7 @@ ONLY_HERE_MAY = {
     },
 }
 
+COMPOSITION = ("app/installation/compose", "app/installation/stores/")
 IMPLEMENTATIONS = (
     "tondo.features.offline.iceberg",
     "tondo.features.online.cassandra",
@@ -285,7 +286,7 @@ def test_only_compose_chooses_implementations(modules: list[Any]) -> None:
         f"{module.path} imports {name}"
         for module in modules
         if module.room in {"actors", "app", "examples", "serving"}
-        and not module.path.startswith(("examples/bench/", "app/installation/compose"))
+        and not module.path.startswith(("examples/bench/", *COMPOSITION))
         for name in module.imports()
         if name.startswith(IMPLEMENTATIONS)
     ]

@@ -41,7 +41,7 @@ def test_it_refuses_after_its_lease_even_if_restarted_and_then_recovers(world):
     world.link.is_cut = True
     store.revoke_key("revoked")
     proof = world.erase(0)
-    ends_at = parse_time(lease_ends(world.shop.platform, [proof["erasure"]])["store-1"])
+    ends_at = parse_time(lease_ends(world.shop.platform.home, [proof["erasure"]])["store-1"])
     assert ends_at == parse_time(world.listed()["store-1"]["leaseEnds"])
     clock.advance(ends_at - clock.now() - MINUTE)
     follower = world.started()

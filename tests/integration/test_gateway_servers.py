@@ -137,7 +137,7 @@ def test_replicas_without_a_head_spend_exactly_the_budget(machine: Machines) -> 
     async def serve(name: str) -> list[int]:
         worker = machine(name)
         shutil.copytree(LlmHome.of(head).root, LlmHome.of(worker).root, dirs_exist_ok=True)
-        ledger, spool = open_server_ledger(worker), AuditSpool(worker, name)
+        ledger, spool = open_server_ledger(worker.settings), AuditSpool(worker, name)
         app = create_gateway_app(worker, name, ledger, Mock(), audit_log=spool, secrets=shared)
         headers = {"authorization": f"Bearer {key}"}
         answers = [await ask(app, "/v1/chat/completions", CHAT, headers=headers) for _ in range(25)]
@@ -166,7 +166,7 @@ def test_spending_in_the_file_is_carried_over_once(machine: Machines) -> None:
             asyncio.run(spend(ledger, amount))
 
     async def spend_on_server(amount: int) -> None:
-        await spend(ledger := open_server_ledger(head), amount)
+        await spend(ledger := open_server_ledger(head.settings), amount)
         await ledger.close()
 
     spend_in_file(5 * 10**9)
@@ -231,7 +231,10 @@ def test_a_killed_replicas_records_are_sent_after_an_outage(
 ) -> None:
     head, worker = machine("head"), machine("worker")
     path = worker.home.run / "gateway-audit" / "1-killed-1.jsonl"
-    with closing(AuditFile(path)) as log, closing(gateway_audit.open_audit_chunks(worker)) as db:
+    with (
+        closing(AuditFile(path)) as log,
+        closing(gateway_audit.open_audit_chunks(worker.settings)) as db,
+    ):
         log.record(record(0))
         gateway_audit.send_chunk(db, path.name, 0, path.read_bytes(), 0)
         log.record(record(1))

@@ -126,7 +126,7 @@ def test_concurrent_loads_wait_for_each_other(tmp_path: Path) -> None:
 
     def load(number: int) -> int:
         file = write(tmp_path / f"{number}.parquet", [(NOW, 1, number, 0, "a")])
-        with table_ingest_lock(platform, sales):
+        with table_ingest_lock(platform.home, sales):
             return ingest(IcebergLake(tmp_path / "lake"), sales, [file]).rows
 
     with ThreadPoolExecutor(4) as pool:

@@ -7,7 +7,8 @@ from collections.abc import Collection
 
 from tondo.app.cluster.regions.results import RegionStatus
 from tondo.app.errors import Conflict, SettingsError, Unavailable, Usage
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import Settings
+from tondo.app.installation.stores.installation import Installation
 from tondo.features.durations import SECOND
 from tondo.features.online.backends import OnlineSettings, cassandra_database
 from tondo.features.online.fence import (
@@ -21,9 +22,9 @@ from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import did_you_mean
 
 
-def region_status(platform: Platform) -> RegionStatus:
+def region_status(platform: Installation) -> RegionStatus:
     """Asks every data center which region is the primary."""
-    database = cassandra_database(_fenced_store(platform))
+    database = cassandra_database(_fenced_store(platform.settings))
     records, centers = database.primary_records(), database.data_centres
     record = newest_record(records)
     error = refusal(records, centers.home, centers.all, platform.clock.now())
@@ -39,10 +40,10 @@ def region_status(platform: Platform) -> RegionStatus:
 
 
 def promote(
-    platform: Platform, lost: Collection[str], advance: ProgressCallback, *, force: bool = False
+    platform: Installation, lost: Collection[str], advance: ProgressCallback, *, force: bool = False
 ) -> RegionStatus:
     """Makes this region the primary, and returns once the former one can no longer write."""
-    database = cassandra_database(_fenced_store(platform))
+    database = cassandra_database(_fenced_store(platform.settings))
     records, centers = database.primary_records(), database.data_centres
     record = next_record(records, centers.home, centers.all, lost, platform.clock.now(), force)
     database.write_primary_record(
@@ -96,10 +97,10 @@ def must_be_told(records: Records, home: str) -> str:
     return record.data_center if record is not None and home in record.lost else ""
 
 
-def _fenced_store(platform: Platform) -> OnlineSettings:
-    if not platform.settings.online.is_fenced:
+def _fenced_store(settings: Settings) -> OnlineSettings:
+    if not settings.online.is_fenced:
         raise SettingsError(
             "this installation has no regions",
             "Set online.cassandra_other_data_centres in every region, and do not turn off fencing.",
         )
-    return platform.settings.online
+    return settings.online

@@ -23,6 +23,7 @@ from tondo.app.data.features import describe_state, latest_statistics, stored_so
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.fields import (
     Accepts,
@@ -131,7 +132,7 @@ def add_statistics(home: Home, description: FeatureDescription | ViewDescription
         description["statistics"] = statistics
 
 
-def node_filter(platform: Platform, caller: Identity) -> Callable[[str], bool]:
+def node_filter(platform: MetadataStores, caller: Identity) -> Callable[[str], bool]:
     """Returns a predicate for whether the caller can access a lineage node."""
     lookup_project = subject_project_lookup(platform)
 
@@ -143,7 +144,7 @@ def node_filter(platform: Platform, caller: Identity) -> Callable[[str], bool]:
     return is_visible
 
 
-def redact_consumers(platform: Platform, caller: Identity, description: Description) -> None:
+def redact_consumers(platform: MetadataStores, caller: Identity, description: Description) -> None:
     """Replaces the consumers that the caller cannot access with a count in ``usersElsewhere``."""
     is_visible, hidden_count = node_filter(platform, caller), 0
     if "services" in description:

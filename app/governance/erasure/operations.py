@@ -146,7 +146,7 @@ def erasure_progress(platform: Platform, id: str) -> ErasureProgress:
         return {"error": request.error, "result": None}
     if id not in (path.stem for path in platform.home.erasures.glob("*.json")):
         raise NotFound(f"erasure {id!r} not found", "Run: tondo features erasures")
-    return {"error": "", "result": await_confirmations(platform, read_result(platform, id))}
+    return {"error": "", "result": await_confirmations(platform, read_result(platform.home, id))}
 
 
 def _select(platform: Platform, who: Identity, request: KeysToErase) -> Eraser:

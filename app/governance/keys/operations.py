@@ -13,6 +13,7 @@ from tondo.app.governance.keys.service.api_keys import active_keys
 from tondo.app.governance.keys.service.api_keys import create_key as make_key
 from tondo.app.governance.keys.service.api_keys import revoke_key as revoke
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.fields import (
     Duration,
@@ -91,7 +92,7 @@ def create_key(platform: Platform, who: Identity, request: NewKey) -> CreatedApi
 
 
 def _choose_scope(
-    platform: Platform, who: Identity, name: str, request: NewKey
+    platform: MetadataStores, who: Identity, name: str, request: NewKey
 ) -> tuple[list[str], list[str]]:
     """Returns the patterns and projects of a key that will be stored under ``name``."""
     patterns, role, projects = request.only, request.role, request.projects
@@ -126,7 +127,7 @@ def _choose_scope(
 
 
 def _unknown_project_warnings(
-    platform: Platform, identity: Identity, projects: set[str]
+    platform: MetadataStores, identity: Identity, projects: set[str]
 ) -> list[Finding]:
     """Returns a warning for each project that does not exist.
 

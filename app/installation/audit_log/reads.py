@@ -18,8 +18,8 @@ import orjson
 from tondo.app.installation.audit_log.chain_writer import ChainWriter
 from tondo.app.installation.audit_log.entries import DONE, AuditChange
 from tondo.app.installation.audit_log.refusal_limits import RefusalLimits
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.times import format_time
 from tondo.features.durations import HOUR, MINUTE
 from tondo.features.system.file_locks import file_lock
@@ -37,7 +37,7 @@ def read_log_files(home: Home, since: int = 0) -> list[Path]:
     return sorted(path for path in _folder(home).glob("*.jsonl") if path.name >= first_day)
 
 
-def record_reads(platform: Platform, counts: ReadCounts, *, is_final: bool = False) -> None:
+def record_reads(platform: Installation, counts: ReadCounts, *, is_final: bool = False) -> None:
     """Adds reads to the log; with ``is_final``, also the current hour's repeats. Raises OSError."""
     home = platform.home
     if not (home.root if counts else _repeats_file(home)).exists():
@@ -78,7 +78,7 @@ def recorded_reads(home: Home, since: int = 0) -> Iterator[AuditChange]:
     yield from (entry for entry in pending if entry.at >= since)
 
 
-def export_recent_reads(platform: Platform) -> dict[str, str]:
+def export_recent_reads(platform: Installation) -> dict[str, str]:
     """Returns this home's last two files, for the home that has taken over from it."""
     record_reads(platform, {}, is_final=True)
     with _lock_log(platform.home) as suffix:

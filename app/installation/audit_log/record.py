@@ -78,7 +78,7 @@ def record_change(
     change = AuditChange(platform.clock.now(), actor or whoami(), action, kind, name, details, DONE)
     if action.endswith(FAILED_SUFFIX):
         change = change.as_failure()
-    with _translate_os_errors(platform, f"{action} {name}"), _lock_log(platform) as log:
+    with _translate_os_errors(platform.home, f"{action} {name}"), _lock_log(platform) as log:
         log.append([change.sanitize()])
 
 
@@ -109,7 +109,10 @@ def audit_attempt(
     with ExitStack() as stack:
         descriptor = None
         try:
-            with _translate_os_errors(platform, f"{action} {name}"), _lock_log(platform) as log:
+            with (
+                _translate_os_errors(platform.home, f"{action} {name}"),
+                _lock_log(platform) as log,
+            ):
                 descriptor = log.begin(path, change, stack)
         except Unavailable as error:
             if required:
@@ -181,13 +184,13 @@ def record_refusals(platform: Platform, refusals: Mapping[RejectedRequest, int])
         action = request_action(outcome)
         change = AuditChange(now, actor, action, ACCESS_KIND, path, details, outcome, reason, count)
         changes.append((change.sanitize(), interface))
-    with _translate_os_errors(platform, "refused requests"), _lock_log(platform) as log:
+    with _translate_os_errors(platform.home, "refused requests"), _lock_log(platform) as log:
         log.append_rate_limited(changes)
 
 
 def append_entries(platform: Platform, changes: Iterable[AuditChange]) -> None:
     """Appends entries of another home's log as they are. Raises Unavailable on write errors."""
-    with _translate_os_errors(platform, "entries of another home"), _lock_log(platform) as log:
+    with _translate_os_errors(platform.home, "entries of another home"), _lock_log(platform) as log:
         log.append(changes)
 
 
@@ -290,12 +293,12 @@ def _lock_log(platform: Platform) -> Iterator[_AuditWriter]:
 
 
 @contextmanager
-def _translate_os_errors(platform: Platform, subject: str) -> Iterator[None]:
+def _translate_os_errors(home: Home, subject: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
         reason = error.strerror or error
-        message = f"{subject}: cannot write to the audit log {platform.home.changes}: {reason}"
+        message = f"{subject}: cannot write to the audit log {home.changes}: {reason}"
         raise Unavailable(message, "Nothing was changed. Free some disk space.") from error
 
 

@@ -38,7 +38,7 @@ from tondo.features.system.files import write_private_file
 from tondo.serving.errors import Unauthorized
 
 if TYPE_CHECKING:
-    from tondo.app.installation.compose import Platform
+    from tondo.app.installation.stores.metadata import MetadataStores
 
 TOKEN_PREFIX = "tondo-job."
 """The prefix of a job's bearer token."""
@@ -119,7 +119,7 @@ def current_job_id() -> str:
 
 
 def resolve_submitter(
-    platform: Platform, identity: Identity | None, project: str
+    platform: MetadataStores, identity: Identity | None, project: str
 ) -> Submitter | None:
     """Returns the submitter for a job started by ``identity``, defaulting to the current submitter.
 

@@ -10,6 +10,7 @@ from pydantic import Field
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.model_versions import find_version
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.inspection.results import ComparedRuns, VersionEvaluation, WrittenTestRows
 from tondo.app.models.inspection.service import tables
 from tondo.app.models.inspection.service.comparing import compare_holdouts
@@ -108,6 +109,6 @@ def compare_runs(
     return {"runs": compare_holdouts(holdouts, platform.home.training_sets, metric)}
 
 
-def _find_version(platform: Platform, reference: str) -> ModelVersion:
+def _find_version(platform: MetadataStores, reference: str) -> ModelVersion:
     with platform.gallery() as gallery:
         return find_version(gallery, reference)

@@ -12,6 +12,7 @@ from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.model_versions import check_family, find_version, find_version_to_use
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.registry.results import (
     AliasAtTime,
     BatchPredictionResult,
@@ -496,6 +497,6 @@ def import_model(
     return import_file(platform, who, run_request, request.trust, advance)
 
 
-def _resolve_version(platform: Platform, reference: str) -> ModelVersion:
+def _resolve_version(platform: MetadataStores, reference: str) -> ModelVersion:
     with platform.gallery() as gallery:
         return find_version(gallery, reference)

@@ -14,6 +14,9 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import BadInput, Conflict, NotFound, TondoError, usage
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs.results import ListedRun, RunDetails, RunState, StartedRun
 from tondo.app.models.runs.service import runs, training
 from tondo.app.models.runs.service.backtesting.options import Backtest
@@ -196,7 +199,7 @@ def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
             project = _resolve_project(platform, who, run_request, request.code)
             run_request = replace(run_request, project=project, applied=project is None)
         if drafts:
-            run_request = _keep_drafts(platform, run_request, drafts)
+            run_request = _keep_drafts(platform.home, run_request, drafts)
         run_request = replace(run_request, by=who.name or run_request.by)
         if request.in_job:
             check_training_quota(platform, run_request.family, run_request.run_id)
@@ -230,9 +233,9 @@ def _accept_drafts(platform: Platform, caller: Identity, request: Training) -> l
     return drafts
 
 
-def _keep_drafts(platform: Platform, request: RunRequest, drafts: list[Resource]) -> RunRequest:
+def _keep_drafts(home: Home, request: RunRequest, drafts: list[Resource]) -> RunRequest:
     """Puts the drafts and their code into the run's folder, since no other file has them."""
-    folder = project_upload_dir(platform.home, request.run_id)
+    folder = project_upload_dir(home, request.run_id)
     if request.project != folder:
         shutil.copytree(str(request.project), folder)
     save_drafts(folder.parent, drafts)
@@ -254,7 +257,7 @@ def _authorize_training(platform: Platform, caller: Identity, request: Training)
 
 
 def build_run_request(
-    platform: Platform, request: Training, family: str, project: Path | None = None
+    platform: Installation, request: Training, family: str, project: Path | None = None
 ) -> RunRequest:
     """Builds a run request and assigns its ID. A resumed search reuses its ID."""
     run_request = request.to_run_request(family, project)
@@ -267,7 +270,7 @@ def build_run_request(
 
 
 def _resolve_project(
-    platform: Platform, caller: Identity, run_request: RunRequest, archive: str
+    platform: MetadataStores, caller: Identity, run_request: RunRequest, archive: str
 ) -> Path | None:
     """Returns the model's project folder, or None for its stored code. Unpacks ``archive``."""
     with platform.catalog() as catalog:

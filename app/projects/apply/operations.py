@@ -20,6 +20,8 @@ from tondo.app.catalog.results import (
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.fields import (
     Option,
@@ -186,7 +188,7 @@ def _parse_resources(platform: Platform, caller: Identity, request: Wanted) -> l
 
 
 def _try_functions(
-    platform: Platform, caller: Identity, resources: Sequence[Resource]
+    platform: MetadataAndLake, caller: Identity, resources: Sequence[Resource]
 ) -> list[Finding]:
     code = (each for resource in resources for each in find_code(resource.spec.get("definition")))
     if not any(each.kind == FUNCTION for each in code):
@@ -211,7 +213,7 @@ def _require_project_resources(full_projects: Sequence[str], resources: Sequence
 
 
 def _finish(
-    platform: Platform,
+    platform: MetadataStores,
     caller: Identity,
     request: Wanted,
     resources: Sequence[Resource],
@@ -223,7 +225,7 @@ def _finish(
 
 
 def _rate_findings(
-    platform: Platform, caller: Identity, resources: Sequence[Resource], result: Changes
+    platform: MetadataStores, caller: Identity, resources: Sequence[Resource], result: Changes
 ) -> Changes:
     """Applies the ``findings`` settings that the resources' projects will have.
 

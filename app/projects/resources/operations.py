@@ -26,6 +26,8 @@ from tondo.app.control.warnings.replaced_sources import retention_warnings
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs import refresh_run_state, with_usage
 from tondo.app.operations.change_permissions import required_role_for_kind
 from tondo.app.operations.declaring import Scope, operation
@@ -125,14 +127,16 @@ def delete(
     return with_findings(result, warnings)
 
 
-def _deletion_warnings(platform: Platform, source: Resource) -> list[Finding]:
+def _deletion_warnings(platform: MetadataAndLake, source: Resource) -> list[Finding]:
     with platform.catalog() as catalog:
         sources = catalog.resources("Source")
     other_sources = [each for each in sources if each.name != source.name]
     return list(retention_warnings(sources, other_sources, platform.tables()))
 
 
-def _check_hidden_dependents(platform: Platform, identity: Identity, resource: Resource) -> None:
+def _check_hidden_dependents(
+    platform: MetadataStores, identity: Identity, resource: Resource
+) -> None:
     """Raises Conflict if a resource that the caller cannot see depends on ``resource``.
 
     This runs before the control plane's own check, whose error would reveal the dependent's name.

@@ -15,7 +15,7 @@ from fastapi.responses import FileResponse, StreamingResponse
 from starlette.background import BackgroundTask
 
 from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.operations.reading import (
     name_data,
     returns_data,
@@ -69,7 +69,7 @@ def heartbeat(
     served: Served, who: Caller, follower: FollowerId, request: Heartbeat, asked: RequestDigest
 ) -> Response:
     """Registers a follower or records its report, and returns what it should serve."""
-    return _signed(served.platform, asked, receive_heartbeat(served, who, follower, request))
+    return _signed(served.platform.home, asked, receive_heartbeat(served, who, follower, request))
 
 
 @routes.add_scoped("GET", "/following/{follower}/packages/{digest}", response_class=FileResponse)
@@ -117,7 +117,7 @@ async def upload_predictions(
     record = await run_in_threadpool(registered_follower, platform, who, follower)
     arguments = platform, record, log, digest, await request.body()
     return _signed(
-        platform, asked, await run_in_threadpool(transfers.append_predictions, *arguments)
+        platform.home, asked, await run_in_threadpool(transfers.append_predictions, *arguments)
     )
 
 
@@ -128,7 +128,7 @@ def report_refusals(
     """Adds the requests that a follower rejected to the audit log."""
     platform = served.platform
     record = registered_follower(platform, who, follower)
-    return _signed(platform, asked, transfers.audit_refusals(platform, record, request))
+    return _signed(platform.home, asked, transfers.audit_refusals(platform, record, request))
 
 
 @routes.add_scoped("POST", "/following/{follower}/lookups", result=RefusalReceipt)
@@ -138,10 +138,10 @@ def report_lookups(
     """Adds the feature lookups that a follower served to the audit log."""
     platform = served.platform
     record = registered_follower(platform, who, follower)
-    return _signed(platform, asked, transfers.audit_lookups(platform, record, request))
+    return _signed(platform.home, asked, transfers.audit_lookups(platform, record, request))
 
 
-def _signed(platform: Platform, asked: bytes, result: Any) -> Response:
+def _signed(home: Home, asked: bytes, result: Any) -> Response:
     body = orjson.dumps(result)
-    signature = sign_body(platform.home.signing_key, asked, body)
+    signature = sign_body(home.signing_key, asked, body)
     return Response(body, media_type="application/json", headers={SIGNATURE_HEADER: signature})

@@ -13,6 +13,7 @@ from tondo.app.catalog.specs import parse_version_reference
 from tondo.app.data.features import logged_version_filter
 from tondo.app.errors import NotFound, Usage, usage
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.operations.data_access import DataAccess
 from tondo.app.operations.declaring import file_field, operation
 from tondo.app.operations.fields import (
@@ -149,7 +150,7 @@ def replay(
 
 
 def _check_features_readable(
-    platform: Platform, caller: Identity, family: str, *references: int | str | None
+    platform: MetadataAndLake, caller: Identity, family: str, *references: int | str | None
 ) -> None:
     """The report quotes features of the versions in the log, and of those that are compared."""
     access = DataAccess(platform, caller)

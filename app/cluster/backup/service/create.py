@@ -30,6 +30,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_audit import collect_gateway_audit
 from tondo.app.installation.home import Home
 from tondo.app.installation.settings import Settings
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.times import format_time
 from tondo.features.errors import TondoError
 from tondo.features.offline.tables.lake_location import CATALOG_FILE
@@ -84,7 +85,7 @@ def back_up(
     return backup
 
 
-def require_home(platform: Platform) -> Path:
+def require_home(platform: Installation) -> Path:
     """Returns the home's path. Raises BadInput if it does not exist."""
     home = platform.home.root.resolve()
     if not home.is_dir():

@@ -21,6 +21,7 @@ from tondo.app.cluster.backup.service.copying import (
 from tondo.app.cluster.backup.service.create import Backup, back_up, require_home
 from tondo.app.errors import DamagedData, NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.installation import Installation
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.storage import Storage, open_storage
 from tondo.training.gallery.lock import WriterLock
@@ -69,7 +70,9 @@ def back_up_to_storage(
 
 
 @contextmanager
-def download_backup(platform: Platform, url: str, on_progress: ProgressCallback) -> Iterator[Path]:
+def download_backup(
+    platform: Installation, url: str, on_progress: ProgressCallback
+) -> Iterator[Path]:
     """Downloads a backup, or the latest backup under a URL, to a temporary folder.
 
     Raises NotFound if no backup exists at the URL.
@@ -93,7 +96,7 @@ def download_backup(platform: Platform, url: str, on_progress: ProgressCallback)
 
 
 @contextmanager
-def _scratch_folder(platform: Platform, name: str) -> Iterator[Path]:
+def _scratch_folder(platform: Installation, name: str) -> Iterator[Path]:
     """Yields an empty, private folder next to the home, and deletes it afterwards."""
     home = platform.home.root.absolute()
     folder = home.with_name(f".{home.name}.{name}")

@@ -42,6 +42,9 @@ from tondo.app.installation.audit_log.entries import (
 from tondo.app.installation.audit_log.reads import read_log_files
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, flush_audit_log
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.times import format_time
 from tondo.features.errors import TondoError
 from tondo.genai_gateway.records.chain import encode_chained_line, last_line, verify_audit
@@ -85,7 +88,7 @@ def preserve_audit_log(
     )
     _append_changes(backup.home.changes, [_mark_undone(each, undo_note) for each in entries])
     damaged_logs = [] if is_intact else [platform.home.changes.name]
-    damaged_logs += _copy_chained_logs(platform, backup)
+    damaged_logs += _copy_chained_logs(platform.home, backup)
     return list(_summarize_changes(new_changes, damaged_logs))
 
 
@@ -158,7 +161,7 @@ def _read_log(path: Path) -> tuple[list[AuditChange], bool]:
     return changes, is_intact
 
 
-def _catalog_entries(platform: Platform) -> list[AuditChange]:
+def _catalog_entries(platform: MetadataStores) -> list[AuditChange]:
     with platform.catalog() as catalog:
         events = catalog.events()
         outcomes = latest_outcomes(events, catalog.list("Rule"))
@@ -169,7 +172,7 @@ def _catalog_entries(platform: Platform) -> list[AuditChange]:
     ]
 
 
-def _registry_entries(platform: Platform) -> list[AuditChange]:
+def _registry_entries(platform: MetadataStores) -> list[AuditChange]:
     with platform.gallery() as gallery:
         entries = list(cast(Audit, gallery).entries())
     # Only the actor comes from the catalog, which may be what is damaged.
@@ -202,11 +205,11 @@ def _append_changes(path: Path, changes: list[AuditChange]) -> None:
         os.fsync(file.fileno())
 
 
-def _copy_chained_logs(platform: Platform, backup: Platform) -> Iterator[str]:
+def _copy_chained_logs(home: Home, backup: Installation) -> Iterator[str]:
     """Copies the logs of the gateway and of reads that have grown, and yields the damaged ones."""
-    gateway_logs = sorted(platform.home.gateway.parent.glob("audit/*.jsonl"))
-    for path in (*gateway_logs, *read_log_files(platform.home)):
-        backup_path = backup.home.root / path.relative_to(platform.home.root)
+    gateway_logs = sorted(home.gateway.parent.glob("audit/*.jsonl"))
+    for path in (*gateway_logs, *read_log_files(home)):
+        backup_path = backup.home.root / path.relative_to(home.root)
         verdict = verify_audit(path)
         if not verdict.is_intact:
             yield f"{'llm' if path in gateway_logs else 'reads'}/{path.name}"

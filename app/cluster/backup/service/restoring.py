@@ -32,6 +32,10 @@ from tondo.app.installation.audit_log.record import (
 )
 from tondo.app.installation.compose import Platform, platform_for_copy
 from tondo.app.installation.home import Home
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.metadata import MetadataStores
+from tondo.app.installation.stores.offline import OfflineStores
+from tondo.app.installation.stores.online import OnlineStores
 from tondo.app.times import format_time
 from tondo.features.errors import TondoError
 from tondo.features.offline.tables.lake_location import CATALOG_FILE
@@ -142,7 +146,7 @@ def copy_and_verify(folder: Path, staging_folder: Path, on_progress: ProgressCal
         )
 
 
-def _commit_spool(platform: Platform, spool: Path) -> None:
+def _commit_spool(platform: OfflineStores, spool: Path) -> None:
     """A lake on servers is newer than the backup, and may have these rows in other batches."""
     if platform.settings.state.url and any(spool.glob("*/*")):
         SpoolCommitter(spool, LakePredictions(platform.lake(), drops_duplicates=True)).commit()
@@ -230,21 +234,25 @@ def build_report_row(
     }
 
 
-def _lost_resources(live_platform: Platform, restored_platform: Platform) -> Iterator[LostChange]:
+def _lost_resources(
+    live_platform: MetadataStores, restored_platform: MetadataStores
+) -> Iterator[LostChange]:
     with live_platform.catalog() as catalog, restored_platform.catalog() as restored_catalog:
         for event in catalog.events(after=restored_catalog.position()):
             yield build_report_row("resource", f"{event.kind}/{event.name}", event.action, event.at)
 
 
 def _lost_registry_entries(
-    live_platform: Platform, restored_platform: Platform
+    live_platform: MetadataStores, restored_platform: MetadataStores
 ) -> Iterator[LostChange]:
     with live_platform.gallery() as gallery, restored_platform.gallery() as restored_gallery:
         for entry in cast(Audit, gallery).entries(after=cast(Audit, restored_gallery).position()):
             yield build_report_row("model", entry.subject, entry.action, entry.at)
 
 
-def _lost_rows(live_platform: Platform, restored_platform: Platform) -> Iterator[LostChange]:
+def _lost_rows(
+    live_platform: Installation, restored_platform: Installation
+) -> Iterator[LostChange]:
     restored_counts = _row_counts(restored_platform.home.lake)
     for name, rows in _row_counts(live_platform.home.lake).items():
         if rows != restored_counts.get(name, 0):
@@ -284,7 +292,7 @@ def _lost_events(live_platform: Platform, restored_platform: Platform) -> Iterat
             yield build_report_row("stream", name, f"{lost_count:+,} events")
 
 
-def _event_count(platform: Platform, stream: str) -> int:
+def _event_count(platform: OnlineStores, stream: str) -> int:
     """Returns the total number of events ever appended to a stream."""
     partitions_file = platform.home.log / stream / "partitions"
     if not partitions_file.exists():

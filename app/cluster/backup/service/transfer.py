@@ -10,9 +10,10 @@ from tondo.app.catalog.store import copy_catalog
 from tondo.app.cluster.backup.service.copying import format_file_timestamp
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
-from tondo.app.installation.compose import Platform, copy_tables
+from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_audit import collect_gateway_audit
 from tondo.app.installation.home import Home
+from tondo.app.installation.stores.offline import copy_tables
 from tondo.app.projects.user_code import copy_bundles
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback

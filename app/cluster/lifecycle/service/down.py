@@ -23,6 +23,7 @@ from tondo.app.installation.cluster import (
 )
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
+from tondo.app.installation.stores.installation import Installation
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.ray_internals import disconnect
 
@@ -112,7 +113,7 @@ def _drain(cluster: Cluster, platform: Platform) -> list[str]:
 
 
 def _run_shutdown_steps(
-    cluster: Cluster, platform: Platform, on_saved: Callable[[str], None], open_jobs: list[str]
+    cluster: Cluster, platform: Installation, on_saved: Callable[[str], None], open_jobs: list[str]
 ) -> None:
     """Runs the graceful shutdown steps, continuing past any that fail.
 

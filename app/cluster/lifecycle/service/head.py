@@ -15,7 +15,7 @@ from tondo.app.access.provider_secrets import save_provider_secrets
 from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV, Cluster, haproxy_binary
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.installation.tls import tls_environment
 from tondo.app.installation.variables import CLUSTER_VARIABLE
 from tondo.features.system.child_process import with_tondo_on_path
@@ -56,7 +56,7 @@ def haproxy_folder(cluster_id: str) -> Path:
     return parent / f"tondo-{cluster_id}"
 
 
-def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
+def head_environment(platform: Installation, cluster_id: str) -> dict[str, str]:
     """Returns the environment variables inherited by all cluster processes and jobs."""
     # Do not inherit another cluster's address.
     excluded_prefixes = ("TONDO_", "RAY_ADDRESS", "RAY_API_SERVER_ADDRESS", TLS_VARIABLE)
@@ -121,7 +121,7 @@ def client_environment() -> dict[str, str]:
     return {**LOOPBACK_ONLY_ENV, "RAY_AUTH_MODE": auth_mode, **inherited_variables}
 
 
-def head_command(platform: Platform) -> list[str]:
+def head_command(platform: Installation) -> list[str]:
     """Returns the ``ray start`` command, with explicit ports and bound to loopback only."""
     settings = platform.settings
     cpus = max(settings.ray.num_cpus, os.cpu_count() or 1)
@@ -148,7 +148,7 @@ def ensure_token() -> None:
     ensure_private_token()
 
 
-def start_head(platform: Platform, cluster_id: str) -> psutil.Process:
+def start_head(platform: Installation, cluster_id: str) -> psutil.Process:
     """Launches the Ray head in a new session. Call ``await_head`` to wait until it is ready."""
     create_private_folder(haproxy_folder(cluster_id))
     with platform.home.ray_log.open("wb") as log:

@@ -19,6 +19,8 @@ from tondo.app.installation.cluster import NAMESPACE
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.freshness_file import FreshnessFollower
 from tondo.app.installation.settings import Settings
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.online import OnlineStores
 from tondo.app.installation.tls import open_certificate
 from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError
@@ -232,7 +234,7 @@ def _package_locator(artifacts: ArtifactStore) -> Callable[[DesiredModel], Path]
     return lambda model: artifacts.path(model.digest)
 
 
-def _create_traces(platform: Platform) -> ReplicaTracing | None:
+def _create_traces(platform: Installation) -> ReplicaTracing | None:
     """Returns the replica's tracing wrappers, or None if no collector is configured."""
     traces = platform.traces()
     if traces is None:
@@ -242,7 +244,7 @@ def _create_traces(platform: Platform) -> ReplicaTracing | None:
     return ReplicaTracing(traces)
 
 
-def _open_outage_snapshots(platform: Platform) -> OnlineReads | None:
+def _open_outage_snapshots(platform: OnlineStores) -> OnlineReads | None:
     """Opens the optional outage snapshots. On failure, logs the error and returns None."""
     try:
         return platform.outage_reads()

@@ -11,19 +11,21 @@ from tondo.app.errors import Conflict
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_failures
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
+from tondo.app.installation.stores.installation import Installation
 from tondo.features.system.progress import ProgressCallback
 
 
 def up(platform: Platform, address: str | None, report: ProgressCallback) -> str:
     """Starts any platform processes that are not running; returns a summary."""
-    _refuse_outdated_home(platform, address)
+    _refuse_outdated_home(platform.home, address)
     return start_processes(platform, address, report)
 
 
-def _refuse_outdated_home(platform: Platform, address: str | None = None) -> None:
-    if platform.home.handover.exists():
+def _refuse_outdated_home(home: Home, address: str | None = None) -> None:
+    if home.handover.exists():
         raise Conflict(
-            f"{platform.home.root} may be outdated, because of a takeover",
+            f"{home.root} may be outdated, because of a takeover",
             f"To run the platform here: tondo up --take-over --address {address or 'auto'}",
         )
 
@@ -37,7 +39,7 @@ def start_processes(platform: Platform, address: str | None, report: ProgressCal
 
 def restart(platform: Platform, report: ProgressCallback) -> str:
     """Restarts a running platform's processes and returns a summary."""
-    _refuse_outdated_home(platform)
+    _refuse_outdated_home(platform.home)
     with audit_failures(platform, PLATFORM_KIND, "settings", "restart"):
         summary = core_processes.restart(platform, report, serve_all)
     return _resume_and_summarize(platform, summary, "tondo restart")
@@ -50,7 +52,7 @@ def serve_all(platform: Platform, cluster: Cluster) -> None:
     replace_running_services(platform, cluster)
 
 
-def suspend_api(platform: Platform) -> None:
+def suspend_api(platform: Installation) -> None:
     """Makes the control API respond with 503 until the platform is started again."""
     if platform.settings.http.api != "off":
         from tondo.app.api.placeholder import deploy_placeholder
@@ -60,14 +62,14 @@ def suspend_api(platform: Platform) -> None:
 
 def _resume_and_summarize(platform: Platform, summary: str, command: str) -> str:
     """Resumes the optional services and appends their status lines to ``summary``."""
-    with core_processes.lifecycle_lock(platform, command):
+    with core_processes.lifecycle_lock(platform.home, command):
         lines = resume_services(platform)
     if lines:
         summary = summary.replace(core_processes.NOTHING_TO_DO, "already up", 1)
     return "\n".join([summary, *lines])
 
 
-def _deploy_api(platform: Platform, cluster: Cluster) -> None:
+def _deploy_api(platform: Installation, cluster: Cluster) -> None:
     if platform.settings.http.api != "off":
         # Imported late because Ray reads its settings at import time.
         from tondo.app.api.on_ray import deploy_api
@@ -75,7 +77,7 @@ def _deploy_api(platform: Platform, cluster: Cluster) -> None:
         deploy_api(cluster)
 
 
-def _await_api(platform: Platform, cluster: Cluster) -> None:
+def _await_api(platform: Installation, cluster: Cluster) -> None:
     if platform.settings.http.api != "off":
         from tondo.app.api.on_ray import await_api
 

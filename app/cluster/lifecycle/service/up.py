@@ -60,6 +60,7 @@ from tondo.app.installation.settings import (
     single_node_settings,
 )
 from tondo.app.installation.store_owner import check_online_stores, claim_online_stores
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.installation.tls import local_url, public_url
 from tondo.app.version import RELEASE
 from tondo.features.system.progress import ProgressCallback
@@ -91,7 +92,7 @@ def up(
     down.
     """
     require_private_files(platform.settings)
-    with lifecycle_lock(platform, "tondo up"):
+    with lifecycle_lock(platform.home, "tondo up"):
         cluster = running_cluster(platform.home.cluster)
         no_client = next(missing_client_errors(platform.settings), None)
         if no_client and not (cluster and _is_fully_up(platform.home, platform.settings, cluster)):
@@ -112,7 +113,7 @@ def up(
         ensure_operator_key(platform.keys(), platform.home.operator_key)
         cluster = running_cluster(platform.home.cluster)
         if cluster is not None and _is_fully_up(platform.home, platform.settings, cluster):
-            return f"{NOTHING_TO_DO}: {_describe_endpoints(platform, cluster)}"
+            return f"{NOTHING_TO_DO}: {_describe_endpoints(platform.settings, cluster)}"
         start_time, is_new = time.monotonic(), cluster is None
         if cluster is None or not cluster.is_managed:  # Ray may have restarted since it was joined
             address = address or (cluster.address if cluster else None)
@@ -130,7 +131,7 @@ def up(
                     disconnect()
                 tear_down_cluster(platform.home, cluster)
             raise
-        endpoints = _describe_endpoints(platform, cluster)
+        endpoints = _describe_endpoints(platform.settings, cluster)
         return f"up in {time.monotonic() - start_time:.1f} s: {endpoints}"
 
 
@@ -143,7 +144,7 @@ def restart(platform: Platform, report: ProgressCallback, also: StartHook) -> st
     cluster = platform.cluster()
     if cluster is None:
         raise Unavailable("the platform is not running", "Start it: tondo up")
-    with lifecycle_lock(platform, "tondo restart"):
+    with lifecycle_lock(platform.home, "tondo restart"):
         ray = _reconnect(cluster)
         platform, cluster, changes = _reload_settings(platform, cluster)
         platform.require_primary()  # otherwise it could stop everything, but start nothing
@@ -183,13 +184,13 @@ def _reload_settings(platform: Platform, cluster: Cluster) -> tuple[Platform, Cl
 
 
 @contextmanager
-def lifecycle_lock(platform: Platform, command: str) -> Iterator[None]:
+def lifecycle_lock(home: Home, command: str) -> Iterator[None]:
     """Acquires the lock that prevents concurrent starts, restarts and erasures.
 
     Raises Conflict if another command holds it.
     """
-    platform.home.make()
-    lock = WriterLock(platform.home.run / "up.lock", command)
+    home.make()
+    lock = WriterLock(home.run / "up.lock", command)
     try:
         yield
     finally:
@@ -208,7 +209,7 @@ def _reconnect(cluster: Cluster) -> Any:
         ) from error
 
 
-def _take_over_home(platform: Platform, address: str | None) -> None:
+def _take_over_home(platform: Installation, address: str | None) -> None:
     """Restores a failed node's home from its standby copy, if the settings provide for one."""
     # Imported late, because Ray cannot start until this module has loaded.
     from tondo.app.cluster.backup import is_standby_enabled, promote_to_primary
@@ -242,7 +243,7 @@ def _check_home_node(home: Home, cluster: Cluster) -> None:
         )
 
 
-def _start_cluster(platform: Platform, report_progress: ProgressCallback) -> Cluster:
+def _start_cluster(platform: Installation, report_progress: ProgressCallback) -> Cluster:
     old_cluster = read_cluster(platform.home.cluster)
     if old_cluster is not None and old_cluster.is_managed:
         # Processes left over from a crashed cluster may still hold its ports.
@@ -263,7 +264,7 @@ def _start_cluster(platform: Platform, report_progress: ProgressCallback) -> Clu
     return cluster
 
 
-def _join_cluster(platform: Platform, address: str) -> Cluster:
+def _join_cluster(platform: Installation, address: str) -> Cluster:
     from tondo.app.cluster.backup import is_standby_enabled
 
     cluster, has_standby = _new_cluster(platform, address), is_standby_enabled(platform.settings)
@@ -291,7 +292,7 @@ def check_nodes(settings: Settings, node_count: int) -> None:
         )
 
 
-def _new_cluster(platform: Platform, address: str) -> Cluster:
+def _new_cluster(platform: Installation, address: str) -> Cluster:
     settings = platform.settings
     return Cluster(
         id=uuid4().hex[:8],
@@ -393,10 +394,10 @@ def _is_fully_up(home: Home, settings: Settings, cluster: Cluster) -> bool:
     return is_serving_up(settings.serving.places)
 
 
-def _describe_endpoints(platform: Platform, cluster: Cluster) -> str:
+def _describe_endpoints(settings: Settings, cluster: Cluster) -> str:
     warning = " (without HAProxy: slower, and failed requests are not retried)"
     suffix = "" if cluster.haproxy else warning
-    url = public_url(platform.settings) if platform.settings.tls.certificate_file else cluster.http
-    if hint := trust_hint(platform.settings):
+    url = public_url(settings) if settings.tls.certificate_file else cluster.http
+    if hint := trust_hint(settings):
         suffix += f"\n{hint}"
     return f"predictions at {url}, dashboard at {cluster.dashboard}{suffix}"

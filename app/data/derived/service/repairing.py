@@ -35,7 +35,7 @@ def repair_views(
     results, errors = list[RepairedView](), list[TondoError]()
     claim_online_stores(platform)
     for name in dict.fromkeys(each.view.name for each in find_repairs(platform)):
-        with view_lock(platform, name, on_progress):
+        with view_lock(platform.home, name, on_progress):
             # A command that held the lock may have done the work.
             for repair in (each for each in find_repairs(platform) if each.view.name == name):
                 try:

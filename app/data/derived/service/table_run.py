@@ -15,7 +15,11 @@ from tondo.app.errors import Conflict, DefinitionError
 from tondo.app.governance.quotas import IncomingData, StorageQuota
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.installation.pending_erasures import read_pending
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs import new_standalone_usage_file, track_usage
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.side_tables import locate_inputs, set_aside
@@ -52,7 +56,7 @@ class TableRun:
     is_automatic: bool = False
 
 
-def source_project(platform: Platform, name: str) -> str:
+def source_project(platform: MetadataStores, name: str) -> str:
     """Returns the project that owns a source."""
     with platform.catalog() as catalog:
         return catalog.get("Source", name).resource.project
@@ -69,14 +73,14 @@ def derive_table(platform: Platform, run: TableRun, on_progress: ProgressCallbac
     if run.side_table:
         source = locate_inputs(lake, kept[run.side_table])
     quota = StorageQuota.for_resource(platform, "Source", source.name)
-    _check_not_held(platform, source)
+    _check_not_held(platform.home, source)
     for earlier in (each for each in kept.values() if each.name == run.source):
         set_aside(lake, earlier)
     findings = list[Finding]()
     with ExitStack() as stack:
 
         def before_commit(typed_source: Source, report: DeriveReport, size: int) -> None:
-            _check_not_held(platform, source)
+            _check_not_held(platform.home, source)
             if not run.side_table:
                 _check_definitions(platform, source, typed_source)
             findings.extend(_review(platform, run, source, report))
@@ -120,7 +124,9 @@ def unchanged_result(lake: Lake, source: Source) -> DerivedTable:
     return with_findings(_to_result(report), [])
 
 
-def stop_derivation(platform: Platform, source: Source, findings: list[Finding]) -> list[Finding]:
+def stop_derivation(
+    platform: MetadataStores, source: Source, findings: list[Finding]
+) -> list[Finding]:
     """Raises FindingError by the rules of the table's project, or returns the rated findings."""
 
     def project_spec() -> Mapping[str, Any]:
@@ -138,7 +144,7 @@ def stop_derivation(platform: Platform, source: Source, findings: list[Finding])
 
 
 def _review(
-    platform: Platform, run: TableRun, source: Source, report: DeriveReport
+    platform: MetadataAndLake, run: TableRun, source: Source, report: DeriveReport
 ) -> list[Finding]:
     """Returns a run's findings, or raises FindingError."""
     findings, lake = _remarks(source, report), platform.lake()
@@ -152,7 +158,7 @@ def _review(
     return stop_derivation(platform, source, findings)
 
 
-def _connect(platform: Platform) -> Cluster | None:
+def _connect(platform: Installation) -> Cluster | None:
     if (cluster := platform.cluster()) is None:
         return None
     connect(cluster)
@@ -162,9 +168,9 @@ def _connect(platform: Platform) -> Cluster | None:
     return RayCluster(may_scale_up=not cluster.is_managed and read_capacity().may_grow)
 
 
-def _check_not_held(platform: Platform, source: Source) -> None:
+def _check_not_held(home: Home, source: Source) -> None:
     """Raises Conflict if an input would bring erased rows back into the lake."""
-    for erasure, tables in read_pending(platform.home).held_tables.items():
+    for erasure, tables in read_pending(home).held_tables.items():
         if source.table in tables or declared_table(source.table) in tables:
             raise Conflict(
                 f"cannot derive {source.name}: it would bring back rows of erasure {erasure}",
@@ -180,7 +186,7 @@ def _check_not_held(platform: Platform, source: Source) -> None:
             )
 
 
-def _check_definitions(platform: Platform, source: Source, typed_source: Source) -> None:
+def _check_definitions(platform: MetadataStores, source: Source, typed_source: Source) -> None:
     """Raises an error if the rows are those of a replaced definition, or would break a view."""
     latest = stored_source(platform, source.name)
     if not resource_from_definition(latest).is_equivalent_to(resource_from_definition(source)):

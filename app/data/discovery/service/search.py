@@ -15,7 +15,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.data.discovery.policy.words import SearchQuery, correct_spelling
 from tondo.app.data.discovery.results import DependentDeployment, FeatureMatches
 from tondo.app.data.discovery.service.index import FeatureFilters, FeatureIndex
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.features.definitions.library import Library
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
@@ -35,7 +35,7 @@ class DiscoveryContext:
 
 
 @contextmanager
-def open_applied_index(platform: Platform) -> Iterator[DiscoveryContext]:
+def open_applied_index(platform: MetadataAndLake) -> Iterator[DiscoveryContext]:
     """Opens the search index of applied features, refreshing it if needed."""
     # Users with read-only access to the home build an index in memory.
     path = platform.home.features_index

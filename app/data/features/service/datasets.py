@@ -23,6 +23,8 @@ from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.other_nodes import home_placement
 from tondo.app.installation.pending_erasures import wait_for_erasures
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.installation.table_owners import resolve_batch_table
 from tondo.app.operations.permissions import mask_not_found, scope_to_caller
 from tondo.app.operations.reading import (
@@ -142,7 +144,7 @@ def find_table(platform: Platform, caller: Identity, name: object) -> Source | T
 
 
 def plan_scan(
-    platform: Platform, table: Source | TrainingSet | str, selection: RowSelection
+    platform: MetadataAndLake, table: Source | TrainingSet | str, selection: RowSelection
 ) -> TableScan:
     """Chooses the snapshot and lists its files, without reading any rows."""
     wait_for_erasures(platform.home)
@@ -163,7 +165,7 @@ def plan_scan(
     return scan_table(name, lake, snapshot, selection.columns, where)
 
 
-def _time_column(platform: Platform, table: str) -> str | None:
+def _time_column(platform: MetadataAndLake, table: str) -> str | None:
     """Returns the event time of a table's sources, or else the time that it is sorted by."""
     spec = platform.lake().describe(table).spec
     names = {each.event_time for each in platform.library().sources() if each.table == table}
@@ -197,7 +199,7 @@ def _select_splits(training_set: TrainingSet, selection: RowSelection) -> list[S
     return splits
 
 
-def _is_in_home(platform: Platform, table: Source | TrainingSet | str) -> bool:
+def _is_in_home(platform: OfflineStores, table: Source | TrainingSet | str) -> bool:
     if isinstance(table, Source) and not table.has_lake_table:
         return False
     return isinstance(table, TrainingSet) or not platform.lake_location.storage

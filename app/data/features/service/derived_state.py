@@ -11,7 +11,9 @@ from tondo.app.catalog.derivations import derived_sources
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.data.features.results.lake import DerivedTableState
 from tondo.app.errors import TondoError
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.times import format_time
 from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.joined import with_joined_sources
@@ -35,7 +37,7 @@ from tondo.features.offline.tables.derived_state import read_state, require_deri
 from tondo.features.values.naming import declared_table, is_lake_table
 
 
-def stored_source(platform: Platform, name: str) -> Source:
+def stored_source(platform: MetadataStores, name: str) -> Source:
     """Returns a source as it was applied, without the schemas that were inferred since."""
     with platform.catalog() as catalog:
         source = catalog.get("Source", name).resource.definition
@@ -43,12 +45,12 @@ def stored_source(platform: Platform, name: str) -> Source:
     return source
 
 
-def derived_sources_of_table(platform: Platform, table: str) -> list[Source]:
+def derived_sources_of_table(platform: MetadataStores, table: str) -> list[Source]:
     """Returns the applied source that derives a table, if there is one."""
     return [source for source in _applied_derived_sources(platform) if source.table == table]
 
 
-def check_derived_table(platform: Platform, table: str) -> None:
+def check_derived_table(platform: MetadataAndLake, table: str) -> None:
     """Raises NotFound or Conflict if a table is derived, but not by its applied definition.
 
     Call this before reading a table by its name, which says nothing about its definition.
@@ -68,7 +70,7 @@ def behind_reason(lake: Lake, source: Source, now: int, *, check_external: bool 
     return ""
 
 
-def describe_state(platform: Platform, source: Source) -> DerivedTableState:
+def describe_state(platform: OfflineStores, source: Source) -> DerivedTableState:
     """Returns the state of a derived source's table."""
     lake = platform.lake()
     state = read_state(lake, source.table)
@@ -87,7 +89,7 @@ def describe_state(platform: Platform, source: Source) -> DerivedTableState:
 
 
 def derived_table_warnings(
-    platform: Platform, sources: Iterable[Source], snapshots: Mapping[str, int]
+    platform: MetadataAndLake, sources: Iterable[Source], snapshots: Mapping[str, int]
 ) -> Iterator[Finding]:
     """Warns about reading derived tables that are behind their inputs, or were not checked."""
     derived = {each.name: each for each in with_joined_sources(sources) if each.derived}
@@ -131,7 +133,7 @@ def unchecked_warning(source: Source) -> Finding:
     )
 
 
-def _scheduled_note(platform: Platform, source: Source) -> Finding | None:
+def _scheduled_note(platform: MetadataAndLake, source: Source) -> Finding | None:
     """Returns a note if a table reads a stream, and a schedule that derives it is on time.
 
     Such a table is behind again as soon as it has been derived, so a warning would never end.
@@ -166,7 +168,7 @@ def _is_on_time(spec: ScheduleSpec, behind_since: int, now: int) -> bool:
     return now < min(due_times, default=behind_since) + MISSED_RUN_THRESHOLD
 
 
-def _reader_reason(platform: Platform, source: Source) -> str:
+def _reader_reason(platform: MetadataAndLake, source: Source) -> str:
     """Like ``behind_reason``, for a model's copy of a source, which may be an earlier one."""
     lake, now = platform.lake(), platform.clock.now()
     for applied in derived_sources_of_table(platform, source.table):
@@ -193,7 +195,7 @@ def upstream_snapshots(lake: Lake, snapshots: Mapping[str, int | None]) -> dict[
     return result
 
 
-def input_snapshots_in_use(platform: Platform) -> set[int]:
+def input_snapshots_in_use(platform: MetadataAndLake) -> set[int]:
     """Returns the input snapshots from which the next runs find out which days changed."""
     tables = {source.table for source in _applied_derived_sources(platform)}
     states = (
@@ -202,7 +204,7 @@ def input_snapshots_in_use(platform: Platform) -> set[int]:
     return {each.snapshot for state in states if state for each in state.inputs.values()}
 
 
-def _applied_derived_sources(platform: Platform) -> list[Source]:
+def _applied_derived_sources(platform: MetadataStores) -> list[Source]:
     with platform.catalog() as catalog:
         resources = catalog.resources("Source")
     definitions = (each.definition for each in resources if each.spec["definition"].get("derived"))

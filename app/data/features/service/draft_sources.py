@@ -15,8 +15,8 @@ from tondo.app.data.features.service.derived_state import (
 )
 from tondo.app.data.features.service.hybrid_sources import check_table_is_whole
 from tondo.app.errors import BadInput, Conflict, NotFound
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.standing_erasures import follow_drafts
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.installation.variables import PROJECT_VARIABLE
 from tondo.app.projects.apply import check_source_readable
 from tondo.features.definitions.derivations import map_inputs, upstream_sources
@@ -52,7 +52,7 @@ class DraftSources:
         remarks: Warnings about sources that differ from the applied ones.
     """
 
-    def __init__(self, platform: Platform, caller: Identity, library: Library) -> None:
+    def __init__(self, platform: MetadataAndLake, caller: Identity, library: Library) -> None:
         self._platform, self._caller, self._library = platform, caller, library
         self._bound_sources: dict[Source, Source] = {}
         self.by_name: dict[str, Source] = {}

@@ -17,6 +17,7 @@ from tondo.app.data.features.service.caller_features import check_readable
 from tondo.app.data.features.service.draft_sources import DraftSources, with_distinct_source_names
 from tondo.app.errors import BadInput, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.operations.permissions import mask_not_found, scope_to_caller
 from tondo.app.projects.user_code import check_draft_code, prepare_unapplied_code
 from tondo.features.definitions.decoding import from_data
@@ -139,7 +140,7 @@ class _References:
     """Resolves names in a library. What the caller may not read is reported as not found."""
 
     def __init__(
-        self, platform: Platform, caller: Identity, library: Library, is_applied: bool
+        self, platform: MetadataStores, caller: Identity, library: Library, is_applied: bool
     ) -> None:
         self._platform, self._caller = platform, caller
         self._library, self._is_applied = library, is_applied

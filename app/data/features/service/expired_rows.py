@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.times import format_time
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.join import spine_column
@@ -31,7 +31,7 @@ _NEVER = 1 << 62
 
 
 def expired_join_warnings(
-    platform: Platform,
+    platform: OfflineStores,
     plan: ServicePlan,
     spine: Path,
     time_column: str,
@@ -73,7 +73,7 @@ def expired_join_warnings(
         yield from source_warnings(label_source, cutoff, {"the label": cutoff})
 
 
-def expired_view_warnings(platform: Platform, view: FeatureView, at: int) -> Iterator[Finding]:
+def expired_view_warnings(platform: OfflineStores, view: FeatureView, at: int) -> Iterator[Finding]:
     """Yields a warning if a view's values at time ``at`` (UTC µs) depend on expired rows."""
     if (cutoff := _retention_cutoff(platform.lake(), view.source, None)) is not None:
         earliest_times = _earliest_complete_times(view, cutoff)

@@ -6,12 +6,13 @@ from contextlib import suppress
 
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import FOREVER
 from tondo.features.online.view_ids import view_id
 
 
-def find_hybrid_source(platform: Platform, table: str) -> Source | None:
+def find_hybrid_source(platform: MetadataStores, table: str) -> Source | None:
     """Returns the applied hybrid source whose streamed events a table has, if any."""
     with platform.catalog() as catalog:
         definitions = [each.definition for each in catalog.resources("Source")]
@@ -19,7 +20,7 @@ def find_hybrid_source(platform: Platform, table: str) -> Source | None:
     return next((each for each in sources if each.is_hybrid and each.table == table), None)
 
 
-def check_table_is_whole(platform: Platform, table: str, hint: str) -> None:
+def check_table_is_whole(platform: MetadataStores, table: str, hint: str) -> None:
     """Raises BadInput if reading a table by its name would miss an external table's rows."""
     if source := find_hybrid_source(platform, table):
         raise BadInput(

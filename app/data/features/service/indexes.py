@@ -15,6 +15,8 @@ from tondo.app.data.features.service.large_work import join_in_small_tasks
 from tondo.app.data.features.service.placement import guard_move
 from tondo.app.errors import DamagedData, NotFound, TondoError, Unavailable
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.features.definitions.external_tables import Query
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.plan import ServicePlan
@@ -58,7 +60,7 @@ class IndexDefinition:
     towers: Path
 
 
-def index_definition(platform: Platform, version: ModelVersion) -> IndexDefinition | None:
+def index_definition(platform: MetadataStores, version: ModelVersion) -> IndexDefinition | None:
     """Returns the index that a version searches, if any. Opens only recommenders' packages."""
     if "item" in version.inputs:
         with suppress(NotFound):  # a pruned version reads nothing
@@ -69,7 +71,7 @@ def index_definition(platform: Platform, version: ModelVersion) -> IndexDefiniti
 
 
 def indexes_in_use(
-    platform: Platform, view: FeatureView | None = None
+    platform: MetadataStores, view: FeatureView | None = None
 ) -> dict[str, IndexDefinition]:
     """Returns the indexes of the versions in use by id, or of those that read ``view``."""
     with platform.catalog() as catalog, platform.gallery() as gallery:
@@ -79,10 +81,10 @@ def indexes_in_use(
     return {index.plan.index_id: index for index in indexes}
 
 
-def index_lock(platform: Platform) -> AbstractContextManager[int]:
+def index_lock(home: Home) -> AbstractContextManager[int]:
     """Must be held to change any index, so that no build can undo an erasure."""
-    platform.home.indexes.mkdir(parents=True, exist_ok=True)
-    return file_lock(platform.home.indexes, create=False)
+    home.indexes.mkdir(parents=True, exist_ok=True)
+    return file_lock(home.indexes, create=False)
 
 
 def refresh_indexes(
@@ -97,7 +99,7 @@ def refresh_indexes(
     for view, index in ((v, each) for v in views for each in indexes_in_use(platform, v).values()):
         if view_id(view) in online_views(index.plan.index_plan):
             try:
-                with index_lock(platform):
+                with index_lock(platform.home):
                     update_index(platform, index, on_progress, full=full)
             except TondoError as error:
                 what = f"view {view.name} is online, but the index of {index.version} was not built"
@@ -114,7 +116,7 @@ def _drop_unused_indexes(platform: Platform) -> None:
     with suppress(DamagedData, Unavailable):
         store = platform.online()
         if names := stored_indexes(store) - indexes_in_use(platform).keys():
-            with index_lock(platform):
+            with index_lock(platform.home):
                 for name in names - indexes_in_use(platform).keys():
                     drop_index(store, name)
 

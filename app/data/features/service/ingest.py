@@ -27,6 +27,8 @@ from tondo.app.errors import BadInput
 from tondo.app.governance.quotas import StorageQuota
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.times import parse_time
 from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.library import Library
@@ -166,7 +168,7 @@ class _Review:
     def lock_table(self) -> None:
         """Keeps other loads out from the comparison with the stored rows until the commit."""
         if not self.is_locked:
-            self.locks.enter_context(table_ingest_lock(self.platform, self.source))
+            self.locks.enter_context(table_ingest_lock(self.platform.home, self.source))
             self.is_locked = True
 
     def __call__(self, staged: StagedLoad) -> None:
@@ -198,7 +200,7 @@ def _reject_derived(source: Source) -> None:
 
 
 def _write_rows(
-    platform: Platform,
+    platform: MetadataAndLake,
     source: Source,
     files: Sequence[Path],
     span: tuple[int, int] | None,
@@ -216,7 +218,7 @@ def _write_rows(
     return replace_range(lake, source, files, span, readers=readers, review=review, **options)
 
 
-def _downstream_names(platform: Platform, library: Library, source: Source) -> list[str]:
+def _downstream_names(platform: MetadataStores, library: Library, source: Source) -> list[str]:
     """Returns the sources of the same project that are derived from this one."""
     names = [each.name for each in library.sources() if source in upstream_sources(each)]
     if not names:

@@ -17,6 +17,7 @@ from tondo.app.data.features.service.large_work import create_join
 from tondo.app.data.features.service.origins import RowLineage
 from tondo.app.errors import BadInput, DamagedData
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.operations.permissions import scope_to_caller
 from tondo.app.projects.user_code import check_draft_code, prepare_unapplied_code
 from tondo.features.batch.queries import to_int64_array
@@ -102,7 +103,7 @@ def bind_label(
 
 
 def write_labeled_rows(
-    platform: Platform,
+    platform: MetadataAndLake,
     label: JoinLabel,
     plan: ServicePlan,
     spine: Path,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 
 from tondo.app.catalog.view_versions import ActiveDefinitions
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import joined_views
 from tondo.features.derived.side_tables import empty_derived_table, in_side_table
@@ -29,7 +29,7 @@ def kept_tables(definitions: ActiveDefinitions) -> dict[str, Source]:
     return tables
 
 
-def release_side_tables(platform: Platform, source: Source, needed: Collection[str]) -> None:
+def release_side_tables(platform: OfflineStores, source: Source, needed: Collection[str]) -> None:
     """Empties a source's other side tables. Their files go when their snapshots expire."""
     lake = platform.lake()
     for table in set(lake.tables()).difference(needed, [source.table]):

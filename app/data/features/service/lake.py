@@ -17,6 +17,8 @@ from tondo.app.errors import Conflict, TondoError
 from tondo.app.governance.quotas import quota_pinned_snapshots
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.records import clear_record
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.projects.user_code import remove_unapplied_code
 from tondo.app.times import format_time
 from tondo.features.definitions.library import Library
@@ -38,7 +40,7 @@ from tondo.serving.prediction_logs.spool import SpoolCommitter
 _EXCHANGE_RETENTION = 7 * DAY
 
 
-def list_tables(platform: Platform) -> list[ListedTable]:
+def list_tables(platform: OfflineStores) -> list[ListedTable]:
     """Lists the lake's tables with their sizes and snapshot counts."""
     if not platform.has_lake:
         return []
@@ -46,7 +48,7 @@ def list_tables(platform: Platform) -> list[ListedTable]:
     return [_summarize_table(name, lake.history(name).snapshots) for name in lake.tables()]
 
 
-def table_history(platform: Platform, name: str) -> list[TableSnapshot]:
+def table_history(platform: OfflineStores, name: str) -> list[TableSnapshot]:
     """Lists a table's snapshots, newest first. Raises NotFound, suggesting similar names."""
     if not platform.has_lake:
         raise table_not_found_error(name, ())
@@ -126,7 +128,7 @@ def maintain(
 
 
 def _remove_expiring_duplicates(
-    platform: Platform, library: Library, table: str, rules: RetentionRules, now: int
+    platform: MetadataAndLake, library: Library, table: str, rules: RetentionRules, now: int
 ) -> None:
     for condition in rules.expired_rows_filter(now):
         sources = [

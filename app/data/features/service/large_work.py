@@ -9,8 +9,9 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.app.installation.cluster import Cluster, connect
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.ingest import IngestReport, ingest
@@ -31,7 +32,7 @@ _ESTIMATED_ROW_BYTES = 100
 
 
 def ingest_files(
-    platform: Platform, source: Source, files: Sequence[Path], **options: Any
+    platform: OfflineStores, source: Source, files: Sequence[Path], **options: Any
 ) -> IngestReport:
     """Loads files into a source's table. ``options`` are passed to ``ingest``."""
     cluster = platform.cluster()
@@ -47,7 +48,7 @@ def ingest_files(
 
 
 def create_join(
-    platform: Platform, on_progress: ProgressCallback | None = None, as_of: int | None = None
+    platform: OfflineStores, on_progress: ProgressCallback | None = None, as_of: int | None = None
 ) -> Join:
     """Returns a join function that reads the lake as of ``as_of`` (UTC µs; default: now)."""
     wait_for_erasures(platform.home)
@@ -68,7 +69,7 @@ def create_join(
 
 
 def join_in_small_tasks(
-    platform: Platform,
+    platform: OfflineStores,
     plan: ServicePlan,
     spine: pa.Table,
     time_column: str,
@@ -116,7 +117,7 @@ def _run_and_release_memory(
 
 
 def _cluster_join(
-    cluster: Cluster, platform: Platform, on_progress: ProgressCallback | None
+    cluster: Cluster, platform: OfflineStores, on_progress: ProgressCallback | None
 ) -> Join:
     def join(plan: ServicePlan, spine: Any, out: str | Path, **options: Any) -> JoinReport:
         connect(cluster)
@@ -129,7 +130,7 @@ def _cluster_join(
 
 
 def select_runner(
-    platform: Platform, job: str, row_count: int, on_progress: ProgressCallback
+    platform: Installation, job: str, row_count: int, on_progress: ProgressCallback
 ) -> tuple[StageRunner, str]:
     """Returns the task runner for a job of this size, and the URL for intermediate files.
 

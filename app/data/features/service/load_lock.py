@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 
 from tondo.app.governance.quotas import StorageQuota
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.features.definitions.sources import Source
 from tondo.features.system.file_locks import file_lock
 
@@ -14,18 +14,18 @@ from tondo.features.system.file_locks import file_lock
 @contextmanager
 def project_ingest_lock(quota: StorageQuota) -> Iterator[None]:
     """Serializes a project's loads. Hold this lock from the quota check until the commit."""
-    with _file_lock(quota.platform, quota.project) if quota.quotas else nullcontext():
+    with _file_lock(quota.platform.home, quota.project) if quota.quotas else nullcontext():
         yield
 
 
 @contextmanager
-def table_ingest_lock(platform: Platform, source: Source) -> Iterator[None]:
+def table_ingest_lock(home: Home, source: Source) -> Iterator[None]:
     """Serializes loads into a source's table, so that each is compared with those before it."""
-    with _file_lock(platform, f"@{source.table}"):
+    with _file_lock(home, f"@{source.table}"):
         yield
 
 
-def _file_lock(platform: Platform, name: str) -> AbstractContextManager[object]:
-    folder = platform.home.run / "loads"
+def _file_lock(home: Home, name: str) -> AbstractContextManager[object]:
+    folder = home.run / "loads"
     folder.mkdir(parents=True, exist_ok=True)
     return file_lock(folder / f"{name}.lock")

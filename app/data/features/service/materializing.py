@@ -19,6 +19,7 @@ from tondo.app.data.features.service.view_freshness import forget_event_times, p
 from tondo.app.errors import Conflict, NotFound, TondoError
 from tondo.app.installation import entry_point
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.installation.store_owner import claim_online_stores
 from tondo.features.batch.bad_value_remarks import without_tracebacks
 from tondo.features.definitions.derivations import upstream_sources
@@ -89,7 +90,7 @@ def materialize_with_older_versions(
             approve=approve if view is main_view else None,
         )
 
-    with view_lock(platform, main_view.name, on_progress):
+    with view_lock(platform.home, main_view.name, on_progress):
         result, *older_results = _materialize_definitions(views, load)
     if "@" not in ref:
         record_skipped(platform.home, ref, [*map(view_id, views)])
@@ -136,7 +137,7 @@ def load_view(
     for grid in grids:
         load_grid_copy(platform, view, grid, until, on_progress, full=full, may_empty=True)
     if "updatedKeys" not in result:
-        forget_event_times(platform, locate_views(platform.lake(), [view])[0].source)
+        forget_event_times(platform.home, locate_views(platform.lake(), [view])[0].source)
     publish_view(platform, view)
     return result
 
@@ -174,11 +175,9 @@ def needs_grid_copy(platform: Platform, view: FeatureView, grid: Grid, until: in
     return has_changed_before(lake, view, copies[0].snapshot, copies[0].cut)
 
 
-def view_lock(
-    platform: Platform, name: str, on_progress: ProgressCallback
-) -> AbstractContextManager[int]:
+def view_lock(home: Home, name: str, on_progress: ProgressCallback) -> AbstractContextManager[int]:
     """Makes commands, schedules and repairs of a view wait for each other, instead of failing."""
-    folder = platform.home.run / "repair"
+    folder = home.run / "repair"
     folder.mkdir(parents=True, exist_ok=True)
     if is_locked(folder / name):
         on_progress(f"waiting for another materialization of {name}", 0, 0)

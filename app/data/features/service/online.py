@@ -28,8 +28,11 @@ from tondo.app.installation.actor_names import (
 from tondo.app.installation.cluster import Cluster, actor_names, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.freshness_file import read_freshness
+from tondo.app.installation.home import Home
 from tondo.app.installation.pending_erasures import read_pending, wait_for_erasures
 from tondo.app.installation.store_owner import check_online_stores
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.online import OnlineStores
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
@@ -90,7 +93,7 @@ def materialize(
     store, online_id = platform.online(), online_id or view_id(view)
     (view,) = locate_views(platform.lake(), [view])
     with (
-        materialization_lock(platform, view, "materialize") as scratch,
+        materialization_lock(platform.home, view, "materialize") as scratch,
         guard_move(platform, store, online_id),
     ):
         return _materialize(
@@ -108,13 +111,13 @@ def materialize(
 
 
 @contextmanager
-def materialization_lock(platform: Platform, view: FeatureView, purpose: str) -> Iterator[Path]:
+def materialization_lock(home: Home, view: FeatureView, purpose: str) -> Iterator[Path]:
     """Locks a view so that concurrent materializations cannot take the same version number.
 
     Yields a clean scratch path. ``purpose`` separates the locks for online versions and outage
     snapshots. Raises Conflict if the lock is held.
     """
-    lock_path = platform.home.run / purpose / view_id(view)
+    lock_path = home.run / purpose / view_id(view)
     scratch = lock_path.with_name(f"{lock_path.name}.files")
     try:
         lock = WriterLock(lock_path, purpose)
@@ -202,7 +205,7 @@ def _ray_runner(cluster: Cluster, view: FeatureView, on_progress: ProgressCallba
     return TaskRunner(f"materialize:{view.name}", on_progress)
 
 
-def views_to_materialize(platform: Platform, library: Library, source: Source) -> list[str]:
+def views_to_materialize(platform: OnlineStores, library: Library, source: Source) -> list[str]:
     """Lists a streaming source's online views that must be rematerialized after a file load.
 
     Heads are only updated from the event log, so they do not include rows loaded from files.
@@ -309,7 +312,7 @@ def stale_service_warnings(platform: Platform, service: str) -> list[Finding]:
 
 
 def stale_view_warnings(
-    platform: Platform, library: Library, view: FeatureView, open_lake: Callable[[], Lake]
+    platform: OnlineStores, library: Library, view: FeatureView, open_lake: Callable[[], Lake]
 ) -> list[Finding]:
     """Warns if an online view's data is older than its windows."""
     versions = platform.online().versions(view_id(view))
@@ -319,7 +322,7 @@ def stale_view_warnings(
     return stale_data_warnings(library, view, events, versions[0], platform.clock.now())
 
 
-def flush_to_lake(platform: Platform, library: Library) -> dict[str, int]:
+def flush_to_lake(platform: Installation, library: Library) -> dict[str, int]:
     """Flushes the streams and the prediction log to the lake.
 
     Returns the row count per stream or table. Does nothing if the platform is not running.
@@ -406,7 +409,7 @@ def _row_count(result: Mapping[str, Any] | int) -> int:
     return sum(value for value in result.values() if isinstance(value, int))
 
 
-def _is_superseded(platform: Platform, plan: ServicePlan, query_time: int) -> bool:
+def _is_superseded(platform: OnlineStores, plan: ServicePlan, query_time: int) -> bool:
     """Whether a time is before a view's cutoff. The previous version lacks later loads."""
     store = platform.online()
     return any(

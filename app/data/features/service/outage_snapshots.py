@@ -12,6 +12,7 @@ from tondo.app.data.features.service.online import materialization_lock
 from tondo.app.errors import Conflict, TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.records import clear_record
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.views import FeatureView
 from tondo.features.derived.side_tables import locate_views
@@ -39,7 +40,7 @@ def take_snapshots(
     now = platform.clock.now()
     reports, function_errors = [], []
     for view in _views_to_snapshot(platform, library).values():
-        with materialization_lock(platform, view, "outage") as scratch:
+        with materialization_lock(platform.home, view, "outage") as scratch:
             try:
                 reports.append(
                     materialize(
@@ -73,7 +74,7 @@ def is_snapshot_due(platform: Platform, library: Library) -> bool:
     return any(all(v.cut < stale_before for v in store.versions(name)) for name in names)
 
 
-def _views_to_snapshot(platform: Platform, library: Library) -> Mapping[str, FeatureView]:
+def _views_to_snapshot(platform: MetadataAndLake, library: Library) -> Mapping[str, FeatureView]:
     """Returns the views that tier 1 models use, skipping views whose table does not exist yet."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list()]

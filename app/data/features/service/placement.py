@@ -8,6 +8,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.installation import Installation
 from tondo.features.system.file_locks import is_locked
 from tondo.features.values.naming import did_you_mean
 
@@ -25,7 +28,7 @@ class PlacementProblem(NamedTuple):
 
 
 @contextmanager
-def guard_move(platform: Platform, store: PlacedStore, view: str) -> Iterator[None]:
+def guard_move(platform: Installation, store: PlacedStore, view: str) -> Iterator[None]:
     """Wraps a load, which may move the view. The caller holds the view's materialization lock.
 
     An unfinished move is canceled before the load and after a failure. Otherwise stream workers
@@ -34,7 +37,7 @@ def guard_move(platform: Platform, store: PlacedStore, view: str) -> Iterator[No
     store.recover(view)
     location = store.locate(view)
     is_move = location.store != store.placement.store_for(view)
-    if is_move and location.versions and platform.cluster() and _is_restarting(platform):
+    if is_move and location.versions and platform.cluster() and _is_restarting(platform.home):
         # Replicas with the old settings may be unable to connect to the destination.
         raise Unavailable(
             f"view {view} cannot move to another store during a start or restart",
@@ -49,11 +52,11 @@ def guard_move(platform: Platform, store: PlacedStore, view: str) -> Iterator[No
         raise
 
 
-def _is_restarting(platform: Platform) -> bool:
-    return is_locked(platform.home.run / "up.lock")
+def _is_restarting(home: Home) -> bool:
+    return is_locked(home.run / "up.lock")
 
 
-def unknown_placed_views(platform: Platform) -> Iterator[PlacementProblem]:
+def unknown_placed_views(platform: MetadataAndLake) -> Iterator[PlacementProblem]:
     """Yields the names in the setting that match no view. They may be applied later."""
     if placed_views := platform.settings.online.store_by_view:
         names = {view.name for view in platform.library().views()}

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.data.features.results.loading import FilePreview
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.times import format_time
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.tables.lake_events import with_table_schema
@@ -18,7 +18,11 @@ from tondo.features.values.timestamps import to_epoch_micros
 
 
 def preview_file(
-    platform: Platform, path: Path, format: Format, source: Source | None = None, row_limit: int = 3
+    platform: OfflineStores,
+    path: Path,
+    format: Format,
+    source: Source | None = None,
+    row_limit: int = 3,
 ) -> FilePreview:
     """Previews a file, or a folder's first file. Suggests a schema if no source provides one."""
     files = list_data_files([path])

@@ -25,9 +25,10 @@ from tondo.app.data.features.service.expired_rows import expired_join_warnings
 from tondo.app.data.features.service.large_work import create_join
 from tondo.app.data.features.service.origins import RowLineage, record_origin
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.pending_erasures import wait_for_erasures
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.times import format_time
 from tondo.features.batch.bad_value_remarks import bad_value_remarks
 from tondo.features.definitions.decoding import from_data
@@ -100,7 +101,7 @@ class JoinOptions:
 
 
 def join(
-    platform: Platform,
+    platform: MetadataAndLake,
     plan: ServicePlan,
     options: JoinOptions,
     out: Path,
@@ -167,7 +168,7 @@ def cast_spine_file(
 
 
 def _build_spine(
-    platform: Platform,
+    platform: MetadataAndLake,
     plan: ServicePlan,
     options: JoinOptions,
     folder: Path,
@@ -227,7 +228,7 @@ def _build_spine(
 
 
 def _unlabeled_spine(
-    platform: Platform,
+    platform: OfflineStores,
     plan: ServicePlan,
     options: JoinOptions,
     folder: Path,
@@ -287,7 +288,7 @@ def resolve_label(
 
 
 def create_set(
-    platform: Platform,
+    platform: MetadataAndLake,
     plan: ServicePlan,
     options: JoinOptions,
     splits: Mapping[str, Split],
@@ -334,7 +335,7 @@ def create_set(
 
 
 def _join_warnings(
-    platform: Platform,
+    platform: MetadataAndLake,
     plan: ServicePlan,
     options: JoinOptions,
     spine: Path,
@@ -428,7 +429,7 @@ def find_set(home: Home, set_id: str) -> TrainingSet:
 
 
 def rebuild_set(
-    platform: Platform, id: str, out: Path | None, advance: ProgressCallback
+    platform: OfflineStores, id: str, out: Path | None, advance: ProgressCallback
 ) -> RebuiltTrainingSet:
     """Rebuilds a training set, into ``out`` if given, and compares it with the original.
 

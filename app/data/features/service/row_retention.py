@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from tondo.app.catalog.chains import prediction_log_projects
 from tondo.app.catalog.served_models import project_specs
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
 from tondo.serving.prediction_logs.buffer import base_table_name, table_name
@@ -30,7 +30,7 @@ class RowRetention:
     that other projects have applied.
     """
 
-    def __init__(self, platform: Platform, library: Library) -> None:
+    def __init__(self, platform: MetadataStores, library: Library) -> None:
         with platform.catalog() as catalog:
             projects = project_specs(catalog.resources("Project"))
             models, applied_sources = (

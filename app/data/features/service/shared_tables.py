@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import defaultdict
 
 from tondo.app.catalog.visibility import Visibility
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 
 
-def other_column_readers(platform: Platform, source: Source) -> dict[str, str]:
+def other_column_readers(platform: MetadataStores, source: Source) -> dict[str, str]:
     """Maps each column in a source's table to the other sources and views that read the column.
 
     A source without a schema reads only the columns that it or its views reference.

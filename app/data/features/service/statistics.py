@@ -14,9 +14,10 @@ from tondo.app.data.features.service.derived_state import (
     derived_table_warnings,
 )
 from tondo.app.errors import DamagedData
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_json_atomically
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.times import format_time, parse_time
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.views import FeatureView
@@ -34,7 +35,7 @@ _CLEARED = "cleared"
 
 
 def compute_view_statistics(
-    platform: Platform,
+    platform: MetadataAndLake,
     library: Library,
     view: str,
     time_range: TimeBounds,
@@ -68,7 +69,7 @@ def clear_values(home: Home, view: str) -> None:
         write_json_atomically(home.statistics / f"{view}.json", data)
 
 
-def restore_values(platform: Platform, view: FeatureView) -> None:
+def restore_values(platform: OfflineStores, view: FeatureView) -> None:
     """Computes cleared statistics of this definition again, for the same period and sample size."""
     stats = load_statistics(platform.home, view.name)
     if stats is None or _CLEARED not in stats or stats["fingerprint"] != view.fingerprint:

@@ -19,6 +19,9 @@ from tondo.app.installation.actor_calls import ActorCaller, remote_call
 from tondo.app.installation.actor_names import EVENT_WRITER_NAME, stream_actor_names
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.offline import OfflineStores
+from tondo.app.installation.stores.online import OnlineStores
 from tondo.features.algebra.view import late_event_mask
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.durations import SECOND
@@ -131,7 +134,7 @@ def ingest_stream(
     return result
 
 
-def _rehearse(platform: Platform, plan: IngestPlan, review: LoadReview) -> None:
+def _rehearse(platform: OfflineStores, plan: IngestPlan, review: LoadReview) -> None:
     """Reviews the files like a direct load, since nothing can be taken back from the log."""
     lake: Any = platform.lake()
     source, now = plan.source, platform.clock.now()
@@ -216,7 +219,9 @@ def _count_rule_violations(lake: Lake, source: Source, since: int | None) -> dic
 class ForwardedLog:
     """An event log proxy that reads directly and forwards appends to the cluster's writer."""
 
-    def __init__(self, log: EventLog, platform: Platform, cluster: Cluster, source: str) -> None:
+    def __init__(
+        self, log: EventLog, platform: Installation, cluster: Cluster, source: str
+    ) -> None:
         self._log, self._source = log, source
         self._actors = ActorCaller(platform, cluster, repeat=False)
 
@@ -266,5 +271,5 @@ def _wait_for_functions(platform: Platform, source: Source) -> list[Finding]:
     return [Finding("not-online", message, hint, subject=source.name) for message in messages]
 
 
-def _open_log(platform: Platform, source: Source) -> Any:
+def _open_log(platform: OnlineStores, source: Source) -> Any:
     return platform.event_log(str(source.stream), source.partitions)

@@ -17,6 +17,9 @@ from tondo.app.catalog.view_versions import version_grid, versions_in_use
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.freshness_file import edit_freshness
+from tondo.app.installation.home import Home
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.online import OnlineStores
 from tondo.features.algebra.state import NEVER
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Ints
@@ -129,7 +132,7 @@ def with_loaded_files(
 
 
 def measure_view(
-    platform: Platform,
+    platform: OnlineStores,
     lake: Lake,
     view: FeatureView,
     readers: Collection[ModelVersion],
@@ -164,7 +167,7 @@ def measure_view(
 
 
 def measure_grid_copy(
-    platform: Platform, lake: Lake, view: FeatureView, grid: Grid
+    platform: OnlineStores, lake: Lake, view: FeatureView, grid: Grid
 ) -> dict[str, ViewFreshness]:
     """Returns the record of a view's copy for a grid by its id, if there is one.
 
@@ -183,7 +186,7 @@ def measure_grid_copy(
 
 
 def measure_source(
-    platform: Platform, lake: Lake, source: Source, readers: Collection[ModelVersion]
+    platform: Installation, lake: Lake, source: Source, readers: Collection[ModelVersion]
 ) -> ViewFreshness:
     """Returns the record of a view that has all rows of a source."""
     if source.has_facts or not len(times := _event_times(platform, lake, source)):
@@ -204,7 +207,7 @@ def measure_source(
 
 
 def _forecast_limit(
-    platform: Platform, lake: Lake, source: Source, version: ModelVersion
+    platform: Installation, lake: Lake, source: Source, version: ModelVersion
 ) -> int | None:
     """Returns until when a forecast of the source's rows lacks no more periods than in training.
 
@@ -218,17 +221,17 @@ def _forecast_limit(
     return grid.following(int(times[-1]) + 1, forecast["idle_steps"] + 1)[-1]
 
 
-def forget_event_times(platform: Platform, source: Source) -> None:
+def forget_event_times(home: Home, source: Source) -> None:
     """Makes the next measurement read all rows, which may have been replaced or filled in."""
-    path = _event_times_path(platform, source)
+    path = _event_times_path(home, source)
     for each in path.parent.glob(f"{path.name}*"):
         each.unlink(missing_ok=True)
 
 
 def _event_times(
-    platform: Platform, lake: Lake, source: Source, required: Sequence[str] = ()
+    platform: Installation, lake: Lake, source: Source, required: Sequence[str] = ()
 ) -> Ints:
-    path, old_times = _event_times_path(platform, source), np.zeros(0, np.int64)
+    path, old_times = _event_times_path(platform.home, source), np.zeros(0, np.int64)
     if required:
         path = path.with_name(f"{path.name}-{short_digest([*required])}")
     with suppress(OSError, ValueError):
@@ -241,9 +244,9 @@ def _event_times(
     return times
 
 
-def _event_times_path(platform: Platform, source: Source) -> Path:
+def _event_times_path(home: Home, source: Source) -> Path:
     name = short_digest([source.table, str(source.at), source.available_at])
-    return platform.home.run / "event-times" / name
+    return home.run / "event-times" / name
 
 
 @lru_cache(16_384)

@@ -13,6 +13,8 @@ from tondo.app.data.features.service.origins import CREATOR_PREFIX, creator_proj
 from tondo.app.data.features.service.retrieval import find_set
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.installation.table_owners import TABLE_PROJECT_KEY
 from tondo.app.operations.change_permissions import ChangePermissions
 from tondo.app.operations.data_access import DataAccess
@@ -25,7 +27,7 @@ from tondo.serving.prediction_logs.buffer import base_table_name, table_name
 from tondo.training.package.manifest import parse_stored_plan
 
 
-def table_filter(platform: Platform, caller: Identity) -> Callable[[str], bool]:
+def table_filter(platform: MetadataAndLake, caller: Identity) -> Callable[[str], bool]:
     """Returns a predicate for whether a table belongs to one of the caller's projects."""
     if caller.may(Role.VIEWER, ALL_PROJECTS):
         return lambda table: True
@@ -86,7 +88,7 @@ def record_training_set_creator(platform: Platform, caller: Identity, set_id: st
         (platform.home.training_sets / set_id / f"{CREATOR_PREFIX}{project}").touch()
 
 
-def visible_training_sets(platform: Platform, caller: Identity) -> list[TrainingSet]:
+def visible_training_sets(platform: MetadataAndLake, caller: Identity) -> list[TrainingSet]:
     """Lists the training sets that the caller can access, newest first.
 
     A training set contains its creator's rows and labels. The caller therefore needs access to a
@@ -117,7 +119,9 @@ def visible_training_sets(platform: Platform, caller: Identity) -> list[Training
     return list(filter(is_visible, all_sets))
 
 
-def get_visible_training_set(platform: Platform, caller: Identity, set_id: str) -> TrainingSet:
+def get_visible_training_set(
+    platform: MetadataAndLake, caller: Identity, set_id: str
+) -> TrainingSet:
     """Finds a training set visible to the caller by id prefix. Raises NotFound or BadInput."""
     if caller.may(Role.VIEWER, ALL_PROJECTS):
         return find_set(platform.home, set_id)
@@ -134,7 +138,7 @@ def get_visible_training_set(platform: Platform, caller: Identity, set_id: str) 
     return matches[0]
 
 
-def _projects_by_training_set(platform: Platform) -> defaultdict[str, set[str]]:
+def _projects_by_training_set(platform: MetadataStores) -> defaultdict[str, set[str]]:
     """Maps each training set to the projects that trained a model on it."""
     family_projects, projects = projects_by_family(platform), defaultdict[str, set[str]](set)
     with platform.gallery() as gallery:

@@ -7,11 +7,12 @@ from typing import Any, cast
 
 from tondo.app.data.streams.results import StreamWorkerHealth
 from tondo.app.installation.actor_names import stream_actor_names
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 
 
 def describe_lagging_views(
-    platform: Platform, source: str, causes: Mapping[str, str], state: str
+    platform: MetadataStores, source: str, causes: Mapping[str, str], state: str
 ) -> list[str]:
     """Describes each cause, given by view id. Views of other projects remain anonymous."""
     if not causes:
@@ -30,7 +31,7 @@ def describe_lagging_views(
 
 
 def report_held_views(
-    platform: Platform, reports: Mapping[str, Mapping[str, Any]]
+    platform: MetadataAndLake, reports: Mapping[str, Mapping[str, Any]]
 ) -> dict[str, StreamWorkerHealth]:
     """Moves each worker's ``held_views`` into ``failing``, unless the worker has an error."""
     health = {worker: dict(report) for worker, report in reports.items()}

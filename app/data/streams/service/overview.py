@@ -13,7 +13,9 @@ from tondo.app.data.streams.results import (
 from tondo.app.data.streams.service.held_views import report_held_views
 from tondo.app.installation.actor_names import stream_actor_names
 from tondo.app.installation.cluster import connect
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.times import format_time
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.ingest import FILE_COLUMN, REASON_COLUMN, dead_letter_name
@@ -25,7 +27,7 @@ _MAX_DEAD_LETTERS = 1_000_000
 _MAX_REASONS = 100
 
 
-def list_stream_statuses(platform: Platform) -> list[ListedStream]:
+def list_stream_statuses(platform: MetadataAndLake) -> list[ListedStream]:
     """Lists the streams with their last lake commit time and dead-letter count."""
     lake = platform.lake() if platform.has_lake else None
     tables = frozenset[str]() if lake is None else frozenset(lake.tables())
@@ -48,7 +50,7 @@ def list_stream_statuses(platform: Platform) -> list[ListedStream]:
     return results
 
 
-def list_partition_statuses(platform: Platform) -> list[StreamedSource]:
+def list_partition_statuses(platform: MetadataAndLake) -> list[StreamedSource]:
     """Lists streaming sources and their partitions. Unresponsive workers have no ``state``."""
     projects = _stream_projects(platform)
     health = _fetch_worker_health(platform, list(projects))
@@ -66,7 +68,7 @@ def list_partition_statuses(platform: Platform) -> list[StreamedSource]:
     ]
 
 
-def _stream_projects(platform: Platform) -> dict[Source, str]:
+def _stream_projects(platform: MetadataStores) -> dict[Source, str]:
     """Maps each streaming source to its project."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list("Source")]
@@ -78,7 +80,7 @@ def _stream_projects(platform: Platform) -> dict[Source, str]:
     }
 
 
-def count_dead_letter_reasons(platform: Platform, source: Source) -> list[DeadLetterReason]:
+def count_dead_letter_reasons(platform: OfflineStores, source: Source) -> list[DeadLetterReason]:
     """Counts a source's dead letters by reason, most frequent first."""
     table = dead_letter_name(source)
     lake = platform.lake() if platform.has_lake else None
@@ -108,7 +110,7 @@ def _latest_snapshot(lake: Lake, table: str) -> Snapshot | None:
 
 
 def _fetch_worker_health(
-    platform: Platform, sources: Sequence[Source]
+    platform: MetadataAndLake, sources: Sequence[Source]
 ) -> dict[str, StreamWorkerHealth]:
     """Fetches the latest metrics from each responsive worker, keyed by worker name."""
     cluster = platform.cluster()

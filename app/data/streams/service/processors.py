@@ -21,6 +21,8 @@ from tondo.app.installation.actor_names import stream_actor_name
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.pending_erasures import check_not_paused, read_pending
 from tondo.app.installation.settings import single_node_settings
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.installation import Installation
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, joined_views
@@ -124,7 +126,7 @@ def open_local_processors(
                     processor.snapshot()
 
 
-def checkpoint_folder(platform: Platform) -> Path:
+def checkpoint_folder(platform: Installation) -> Path:
     """Returns the folder where this process stores stream checkpoints.
 
     Node-local checkpoints are only valid until the cluster restarts, and older ones are deleted. A
@@ -150,7 +152,7 @@ def current_node_id() -> str:
     return str(ray.get_runtime_context().get_node_id())
 
 
-def definitions(platform: Platform) -> ActiveDefinitions:
+def definitions(platform: MetadataAndLake) -> ActiveDefinitions:
     """Loads the current definitions for a stream worker.
 
     On a multi-node cluster they are fetched from the control actor, because the catalog is only
@@ -180,7 +182,7 @@ def build_processor(home: str, stream: str, partition: int) -> StreamProcessor:
 
 
 def start_worker(
-    platform: Platform, stream: str, partition: int, *, node: str, tied: bool = False
+    platform: Installation, stream: str, partition: int, *, node: str, tied: bool = False
 ) -> Any:
     """Returns a partition's worker, starting it on ``node`` if it is not running."""
     from tondo.actors.online.stream_worker import start_stream_worker

@@ -9,11 +9,11 @@ from tondo.app.data.streams.results import ReplayedTopic, ResumedTopic
 from tondo.app.errors import BadInput, Conflict, Unavailable
 from tondo.app.installation.actor_calls import ActorCaller
 from tondo.app.installation.actor_names import stream_actor_names
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.features.definitions.sources import Source
 
 
-def replay_dead_letters(platform: Platform, name: str) -> ReplayedTopic:
+def replay_dead_letters(platform: MetadataStores, name: str) -> ReplayedTopic:
     """Reprocesses a source's dead letters, and ingests any that are now valid."""
     results = _call_workers(platform, name, "replay")
     reasons = sum((Counter[str](result["reasons"]) for result in results), Counter[str]())
@@ -25,7 +25,7 @@ def replay_dead_letters(platform: Platform, name: str) -> ReplayedTopic:
     }
 
 
-def resume_partitions(platform: Platform, name: str, start: str) -> ResumedTopic:
+def resume_partitions(platform: MetadataStores, name: str, start: str) -> ResumedTopic:
     """Resumes all partitions. If any cannot resume, raises BadInput and makes no changes."""
     if not any(_call_workers(platform, name, "resume", start, dry_run=True)) and start:
         raise BadInput(
@@ -37,7 +37,7 @@ def resume_partitions(platform: Platform, name: str, start: str) -> ResumedTopic
 
 
 def _call_workers(
-    platform: Platform, name: str, method: str, *arguments: Any, **options: Any
+    platform: MetadataStores, name: str, method: str, *arguments: Any, **options: Any
 ) -> list[Any]:
     with platform.catalog() as catalog:
         source = catalog.get("Source", name).resource.definition

@@ -22,8 +22,8 @@ from tondo.app.installation.actor_names import (
     stream_actor_names,
 )
 from tondo.app.installation.cluster import NAMESPACE, actor_names
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import single_node_settings
+from tondo.app.installation.stores.installation import Installation
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.system.ray_internals import draining_node_ids, matches_selector
@@ -53,7 +53,7 @@ def eligible_nodes() -> list[str]:
 class StreamWorkers:
     """Starts, balances and stops stream workers, and tracks which node each is on."""
 
-    def __init__(self, platform: Platform) -> None:
+    def __init__(self, platform: Installation) -> None:
         self._platform = platform
         self._placements: dict[str, str] = {}
         self._sources: dict[str, object] = {}

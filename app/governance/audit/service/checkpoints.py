@@ -11,8 +11,9 @@ import orjson
 from tondo.app.control.client import control
 from tondo.app.installation.audit_log.reads import read_log_files
 from tondo.app.installation.audit_log.record import PLATFORM_KIND
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.genai_gateway.records.chain import last_line
 
 CHECKPOINT_ACTION = "mark"
@@ -20,7 +21,7 @@ CHECKPOINT_ACTION = "mark"
 _CHECKPOINT_NAME = "records"
 
 
-def checkpoint_audit_logs(platform: Platform) -> None:
+def checkpoint_audit_logs(platform: MetadataAndLake) -> None:
     """Records each audit log file's end offset and last hash in the catalog."""
     checkpoints = {
         name: _read_checkpoint(platform.home.root / name)
@@ -36,7 +37,7 @@ def checkpoint_audit_logs(platform: Platform) -> None:
         control_plane.ask("note", event_data)
 
 
-def find_truncated_logs(platform: Platform) -> Iterator[str]:
+def find_truncated_logs(platform: MetadataStores) -> Iterator[str]:
     """Yields the files that were deleted or truncated since the last checkpoint."""
     with platform.catalog() as catalog:
         checkpoint_events = [

@@ -45,6 +45,8 @@ from tondo.app.installation.audit_log.record import (
 )
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.operations.reading import (
     flush_reads,
 )
@@ -102,7 +104,7 @@ def list_changes(
 
 
 def list_reads(
-    platform: Platform, target: str = "", actor: str = "", since: str = ""
+    platform: Installation, target: str = "", actor: str = "", since: str = ""
 ) -> list[AuditLogEntry]:
     """Returns reads of data, oldest first. The filters are those of ``list_changes``."""
     subject, start = _normalize_subject(target), _parse_since(since, platform.clock.now())
@@ -185,7 +187,7 @@ def verify_logs(platform: Platform) -> list[AuditLogVerification]:
     return rows
 
 
-def _check_catalog(platform: Platform) -> tuple[int, str | None]:
+def _check_catalog(platform: MetadataStores) -> tuple[int, str | None]:
     with platform.catalog() as catalog:
         verification = catalog.verify()
     if verification.since is None:
@@ -193,12 +195,12 @@ def _check_catalog(platform: Platform) -> tuple[int, str | None]:
     return verification.events, format_time(verification.since) if verification.since else None
 
 
-def _check_model_registry(platform: Platform) -> tuple[int, str | None]:
+def _check_model_registry(platform: MetadataStores) -> tuple[int, str | None]:
     with platform.gallery() as gallery:
         return cast(Audit, gallery).verify(), None
 
 
-def _check_read_log(platform: Platform) -> tuple[int, str | None]:
+def _check_read_log(platform: Installation) -> tuple[int, str | None]:
     verdicts = {path.name: verify_audit(path) for path in read_log_files(platform.home)}
     for name, verdict in verdicts.items():
         if not verdict.is_intact:
@@ -206,7 +208,7 @@ def _check_read_log(platform: Platform) -> tuple[int, str | None]:
     return sum(verdict.records for verdict in verdicts.values()), None
 
 
-def _check_change_log(platform: Platform) -> tuple[int, str | None]:
+def _check_change_log(platform: Installation) -> tuple[int, str | None]:
     verdict = verify_audit(platform.home.changes)
     if not verdict.is_intact:
         raise DamagedData(f"the audit log was changed at entry {verdict.broken_at}")
@@ -273,7 +275,7 @@ def _format_token(cursors: Sequence[_Cursor]) -> str:
 
 
 def latest_changes(
-    platform: Platform, limit: int, predicate: Callable[[ProjectAuditEntry], bool]
+    platform: MetadataStores, limit: int, predicate: Callable[[ProjectAuditEntry], bool]
 ) -> list[ProjectAuditEntry]:
     """Returns the latest changes by users and rules that match ``predicate``, newest first.
 

@@ -13,7 +13,7 @@ from tondo.app.control.service import KEY_KIND
 from tondo.app.governance.audit.results import AuditLogEntry
 from tondo.app.installation.audit_log.entries import UNSUCCESSFUL_OUTCOMES
 from tondo.app.installation.audit_log.record import MLFLOW_KIND
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.operations.permissions import strip_suggestions
 from tondo.app.times import parse_time
 from tondo.serving.web.project_keys import project_of_key
@@ -26,7 +26,7 @@ _REQUEST_SUBJECT = re.compile(r"Access/(?:/v1|/v2)/((?:models|features|sources)/
 
 
 def visible_entries(
-    platform: Platform, identity: Identity, entries: list[AuditLogEntry]
+    platform: MetadataStores, identity: Identity, entries: list[AuditLogEntry]
 ) -> list[AuditLogEntry]:
     """Filters audit entries to resources that belonged to the caller's projects when logged.
 
@@ -61,7 +61,7 @@ def visible_entries(
 
 
 def visible_reads(
-    platform: Platform, identity: Identity, entries: list[AuditLogEntry]
+    platform: MetadataStores, identity: Identity, entries: list[AuditLogEntry]
 ) -> list[AuditLogEntry]:
     """Filters reads to the data of the projects that the caller owns. Operators see all."""
     if not entries or identity.may(Role.OPERATOR, ALL_PROJECTS):

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from tondo.app.catalog.key_lineage import KeyLineage, KeyOwnership
 from tondo.app.data.features import RowLineage, creator_projects, read_origins
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs import SERVED_FEATURES_FILE
 from tondo.features.offline.training_set import SPINE_FILE, read_parquet_schema
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
@@ -44,7 +44,7 @@ class CopiedData:
 class CopyTracer:
     """Traces training sets and runs back to the tables they copied from."""
 
-    def __init__(self, platform: Platform, lineage: KeyLineage) -> None:
+    def __init__(self, platform: MetadataStores, lineage: KeyLineage) -> None:
         self._platform, self._lineage = platform, lineage
 
     def trace_training_set(self, folder: Path) -> CopiedData:

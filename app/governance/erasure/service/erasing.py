@@ -37,6 +37,7 @@ from tondo.app.installation.audit_log.entries import FAILED
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.handover_marker import refuse_during_handover
+from tondo.app.installation.home import Home
 from tondo.app.installation.pending_erasures import (
     RESUME_HINT,
     ErasureRequest,
@@ -44,6 +45,7 @@ from tondo.app.installation.pending_erasures import (
     read_pending,
     runner_lock,
 )
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.projects.apply import preview_library
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.subject import Subject
@@ -79,12 +81,12 @@ def erase(
             project_dir=project_dir,
         )["erasure"]
         process_requests(platform, report, erasure_id)
-        return read_result(platform, erasure_id)
+        return read_result(platform.home, erasure_id)
 
 
-def read_result(platform: Platform, erasure_id: str) -> ErasureResult:
+def read_result(home: Home, erasure_id: str) -> ErasureResult:
     """Returns the result of a request that has been processed."""
-    proof = read_proof(platform.home.erasures, erasure_id)
+    proof = read_proof(home.erasures, erasure_id)
     if proof["state"] == "begun":
         raise Conflict(f"erasure {erasure_id} was requested again", RESUME_HINT)
     has_rows = proof["rows"] or any(row["rows"] for row in proof.get("backups", ()))
@@ -113,7 +115,7 @@ def process_requests(
         refuse_during_handover(home)
         runtime = open_runtime(platform)
         if not runtime.is_live:
-            stack.enter_context(lifecycle_lock(platform, "tondo features erase"))
+            stack.enter_context(lifecycle_lock(platform.home, "tondo features erase"))
             with edit_pending(home) as pending:
                 pending.paused_workers = pending.paused_topics = ()
         runtime.resume()  # a killed process may have left streams paused
@@ -194,7 +196,7 @@ def _process_batch(
         StandbyReplicator(platform).update()  # the last copy has the requests
 
 
-def _load_proof(platform: Platform, request: ErasureRequest) -> ErasureRecord:
+def _load_proof(platform: Installation, request: ErasureRequest) -> ErasureRecord:
     folder, subject = platform.home.erasures, request.subject
     try:
         return read_proof(folder, request.id)
@@ -204,7 +206,9 @@ def _load_proof(platform: Platform, request: ErasureRequest) -> ErasureRecord:
         return proof
 
 
-def _record_failure(platform: Platform, batch: Sequence[ErasureRequest], error: Exception) -> None:
+def _record_failure(
+    platform: Installation, batch: Sequence[ErasureRequest], error: Exception
+) -> None:
     message = f"{error.what}. {error.hint}" if isinstance(error, TondoError) else repr(error)
     with edit_pending(platform.home) as pending:
         for name in pending.requests.keys() & {request.id for request in batch}:
@@ -223,7 +227,7 @@ def _erase_directly(scope: ErasureScope, on_progress: ProgressCallback) -> Erasu
     def clean_backups(proof: ErasureProof) -> None:
         _add_backup_results(proof, _erase_in_backups(scope, [proof["erasure"]], on_progress))
 
-    with lifecycle_lock(scope.platform, "tondo features erase"):
+    with lifecycle_lock(scope.platform.home, "tondo features erase"):
         job.start_erasure(scope)
         with _stating_partial_work():
             proof = job.clean(scope, on_progress, clean_backups)

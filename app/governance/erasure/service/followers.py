@@ -18,8 +18,9 @@ import pyarrow as pa
 from tondo.app.governance.erasure.results import ErasureResult
 from tondo.app.governance.erasure.service.proof import read_proof, write_proof
 from tondo.app.governance.erasure.service.scope import ErasureScope
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.follower_registry import Follower, FollowerRegistry
+from tondo.app.installation.home import Home
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.times import format_time
 from tondo.features.system.keyring import Keyring, secret_id
 from tondo.serving.prediction_logs.buffer import table_name
@@ -95,19 +96,19 @@ def notify_followers(
     )
 
 
-def lease_ends(platform: Platform, proofs: Collection[str]) -> dict[str, str | None]:
+def lease_ends(home: Home, proofs: Collection[str]) -> dict[str, str | None]:
     """Returns when each follower stops serving what was just erased, or None if it has no lease.
 
     A follower renews its lease only after it has applied the erasure, so these times are final.
     """
-    registry = FollowerRegistry(platform.home)
+    registry = FollowerRegistry(home)
     return {
         each.name: format_time(each.lease_ends_at) if each.lease_ends_at else None
         for each in (*registry.abandoning(proofs), *registry.followers())
     }
 
 
-def record_confirmation(platform: Platform, follower: Follower, proofs: Iterable[str]) -> None:
+def record_confirmation(platform: Installation, follower: Follower, proofs: Iterable[str]) -> None:
     """Moves a follower from the unconfirmed to the confirmed followers in these proofs."""
     folder = platform.home.erasures
     with FollowerRegistry(platform.home).log_lock():
@@ -123,7 +124,7 @@ def record_confirmation(platform: Platform, follower: Follower, proofs: Iterable
                     write_proof(folder, proof)
 
 
-def await_confirmations(platform: Platform, result: ErasureResult) -> ErasureResult:
+def await_confirmations(platform: Installation, result: ErasureResult) -> ErasureResult:
     """Gives the followers a few seconds to confirm, and returns the updated result."""
     deadline = time.monotonic() + _CONFIRMATION_TIMEOUT_S * (platform.cluster() is not None)
     while result.get("unconfirmedFollowers") and time.monotonic() < deadline:

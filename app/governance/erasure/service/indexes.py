@@ -33,7 +33,7 @@ def rebuild_indexes(
     folder = platform.home.indexes
     if store is None or not (folder.exists() or any(map(is_index, store.views()))):
         return []
-    with index_lock(platform):
+    with index_lock(platform.home):
         in_use = {} if scope.shares_servers else indexes_in_use(platform)
         for name in sorted(stored_indexes(store)):
             index, how = in_use.get(name), "rebuilt from the cleaned tables"

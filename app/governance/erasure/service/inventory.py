@@ -10,7 +10,8 @@ from tondo.app.catalog.inventory import INVENTORY_KINDS, BatchTable, Inventory, 
 from tondo.app.catalog.key_lineage import KeyLineage
 from tondo.app.data.features import kept_tables, origins_from_summary
 from tondo.app.errors import TondoError
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.installation.table_owners import TABLE_PROJECT_KEY
 from tondo.app.models.runs import all_drafts
 from tondo.features.definitions.sources import Source
@@ -21,7 +22,7 @@ from tondo.features.values.dtypes import DType, from_arrow
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 
 
-def read_inventory(platform: Platform) -> Inventory:
+def read_inventory(platform: MetadataAndLake) -> Inventory:
     """Builds an inventory from the installation's catalog and lake."""
     with platform.catalog() as catalog:
         former_resources = [
@@ -62,7 +63,7 @@ def add_undeclared_keys(lineage: KeyLineage) -> bool:
     return has_found
 
 
-def _add_side_tables(platform: Platform, inventory: Inventory) -> None:
+def _add_side_tables(platform: MetadataAndLake, inventory: Inventory) -> None:
     """Adds the tables of earlier definitions, also those that the erasure's own runs will start."""
     derived = [
         each for versions in inventory.sources.values() for each in versions if each.item.derived
@@ -75,7 +76,7 @@ def _add_side_tables(platform: Platform, inventory: Inventory) -> None:
             inventory.sources[source.name].insert(0, OwnedVersion(source, version.project, False))
 
 
-def _batch_tables(platform: Platform) -> Iterator[tuple[str, BatchTable]]:
+def _batch_tables(platform: OfflineStores) -> Iterator[tuple[str, BatchTable]]:
     if not platform.has_lake:
         return
     lake = platform.lake()

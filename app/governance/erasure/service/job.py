@@ -287,7 +287,7 @@ def erase_and_verify(
         findings["unresolvedTables"] = sorted(tables)
     if followers := notify_followers(scope, proof_ids, is_finished=True):
         findings["unconfirmedFollowers"], findings["confirmedFollowers"] = followers, {}
-        findings["followerLeases"] = lease_ends(scope.platform, proof_ids)
+        findings["followerLeases"] = lease_ends(scope.platform.home, proof_ids)
     return findings
 
 

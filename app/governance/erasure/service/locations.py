@@ -33,8 +33,8 @@ from tondo.app.governance.erasure.service.runtime import LOCK_TIMEOUT_S, Erasure
 from tondo.app.governance.erasure.service.scope import ErasureScope, entity_views
 from tondo.app.governance.erasure.service.stale_views import dropped_versions_with_keys
 from tondo.app.governance.erasure.service.survey import Survey, longer_keys
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.erasable_folders import delete_erasable_folders
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.models.runs import is_run_active, remove_backtest_leftovers
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
@@ -165,7 +165,7 @@ def erase_from_tables(survey: Survey) -> Iterator[LocationResult]:
             yield erase_result
 
 
-def mark_erased(platform: Platform, table: str) -> None:
+def mark_erased(platform: OfflineStores, table: str) -> None:
     """Records that the features served so far can no longer be recomputed from a table."""
     lake, summary = platform.lake(), {ERASED_AT_KEY: str(platform.clock.now())}
     lake.append(table, lake.describe(table).schema.empty_table(), summary=summary)

@@ -57,7 +57,7 @@ class ClusterErasureRuntime(ErasureRuntime):
         with ExitStack() as stack:
 
             def lock(view: FeatureView, purpose: str) -> None:
-                stack.enter_context(materialization_lock(self._platform, view, purpose))
+                stack.enter_context(materialization_lock(self._platform.home, view, purpose))
 
             # The locks come first, because a running materialization needs the workers.
             for view, purpose in product(views, ("materialize", "outage")):

@@ -25,6 +25,7 @@ from tondo.app.governance.erasure.service.runtime import ErasureRuntime
 from tondo.app.installation.audit_log.entries import REFUSED
 from tondo.app.installation.audit_log.record import mark_recorded
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.online import OnlineStores
 from tondo.app.monitoring.quality import HISTORY_SUFFIX
 from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.library import Library
@@ -442,7 +443,7 @@ def _undecided_locations(scope: ErasureScope) -> list[str]:
     return sorted(names)
 
 
-def online_views(platform: Platform) -> list[str]:
+def online_views(platform: OnlineStores) -> list[str]:
     """Lists the views in the online store, without creating a missing embedded store."""
     if not platform.has_online_store:
         return []

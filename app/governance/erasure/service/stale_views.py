@@ -16,8 +16,8 @@ from tondo.app.errors import TondoError
 from tondo.app.governance.erasure.service.feature_values import cell_key_columns
 from tondo.app.governance.erasure.service.scope import ErasureScope, entity_views
 from tondo.app.governance.erasure.service.survey import Survey
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import edit_pending, read_pending
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.key_mappings import key_expressions
 from tondo.features.definitions.sources import Source
@@ -43,7 +43,7 @@ class RebuildReport:
     """The consumers of each view that can no longer be computed, by view id."""
 
 
-def active_views(platform: Platform) -> dict[str, FeatureView]:
+def active_views(platform: MetadataAndLake) -> dict[str, FeatureView]:
     """Returns the view definitions that can be materialized, by view id."""
     definitions = platform.active_definitions()
     return {view_id(v): v for v in (*definitions.retained_views(), *definitions.library.views())}
@@ -195,7 +195,7 @@ def _rebuild(
     if view.source.is_hybrid:
         cut = now  # the table's boundary may have passed the old cut
     if stale_view.is_outage_snapshot:
-        with materialization_lock(platform, view, "outage") as scratch:
+        with materialization_lock(platform.home, view, "outage") as scratch:
             materialize(
                 locate_views(lake, [view])[0], lake, store, cut, now=now, scratch=scratch, full=True
             )

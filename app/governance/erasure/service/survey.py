@@ -26,6 +26,7 @@ from tondo.app.governance.erasure.service.raw_messages import is_in_logged_messa
 from tondo.app.governance.erasure.service.scope import ErasureScope, entity_views
 from tondo.app.governance.erasure.service.stored_keys import stored_composite_keys
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.online import OnlineStores
 from tondo.features.algebra.view import event_ids
 from tondo.features.definitions.key_mappings import key_expressions
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
@@ -431,7 +432,7 @@ def _find_events(
             yield events
 
 
-def logged_rows(platform: Platform, source: Source) -> Iterator[Mapping[str, Any]]:
+def logged_rows(platform: OnlineStores, source: Source) -> Iterator[Mapping[str, Any]]:
     """Yields the rows that are in a source's log now."""
     log: Any = platform.event_log(str(source.stream), source.partitions)
     with closing(log):

@@ -10,6 +10,7 @@ from tondo.app.control.service import KEY_KIND
 from tondo.app.governance.keys.results import ListedApiKey
 from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.times import format_time
 from tondo.serving.web.project_keys import NO_PROJECT, display_patterns, stored_patterns
 
@@ -42,7 +43,7 @@ def describe_reach(key: Key) -> str:
     return "; ".join(parts) or "all models, features and sources in all projects, and the gateway"
 
 
-def active_keys(platform: Platform) -> list[ListedApiKey]:
+def active_keys(platform: MetadataStores) -> list[ListedApiKey]:
     """Lists the active keys without their secrets, omitting empty fields."""
     return [_key_row(key) for key in platform.keys().list()]
 

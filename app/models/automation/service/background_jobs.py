@@ -22,6 +22,7 @@ from tondo.app.installation.jobs.records import (
     read_records,
     write_record,
 )
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.retries import backoff_delay
 from tondo.features.durations import HOUR, MINUTE
 
@@ -111,7 +112,7 @@ class BackgroundJobs:
         return bool(ExperimentSpec.model_validate(deployment.resource.spec).adapt)
 
 
-def check_for_stuck_jobs(platform: Platform) -> None:
+def check_for_stuck_jobs(platform: Installation) -> None:
     """Raises Unavailable if a background job has been running for too long.
 
     Only one job of each kind runs at a time, so a hung job blocks all projects.

@@ -13,7 +13,7 @@ import orjson
 
 from tondo.app.check_failures import Unknown
 from tondo.app.errors import Unavailable
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.monitoring.alerts import (
     NO_RESULT_YET,
     BackgroundCheck,
@@ -39,7 +39,7 @@ class _WatchedVersion:
 class ExternalChanges:
     """Checks a table only while a schedule asks about it, and waits ``wait`` µs for the check."""
 
-    def __init__(self, platform: Platform, wait: int = 0) -> None:
+    def __init__(self, platform: OfflineStores, wait: int = 0) -> None:
         self._platform, self._wait = platform, wait
         self._checks: dict[Source, BackgroundCheck[int]] = {}
 

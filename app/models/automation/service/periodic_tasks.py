@@ -16,8 +16,8 @@ from tondo.app.catalog.run_phases import ACTIVE_PHASES
 from tondo.app.catalog.served_models import label_delay
 from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec, MonitorSpec
 from tondo.app.catalog.store import Catalog
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.ray_jobs import unfinished_jobs
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.models.runs import close_lost_run, is_run_active
 from tondo.app.retries import backoff_delay
 from tondo.app.serving.deployments import stage_at
@@ -244,7 +244,7 @@ class RolloutCheckScheduler:
         return False
 
 
-def close_lost_runs(platform: Platform, catalog: Catalog) -> bool:
+def close_lost_runs(platform: Installation, catalog: Catalog) -> bool:
     """Finalizes runs whose process has died. Returns whether any were found."""
     cutoff = platform.clock.now() - _STARTUP_GRACE
     runs = [run for run in catalog.list_by_phase("Run", *ACTIVE_PHASES) if run.updated_at < cutoff]

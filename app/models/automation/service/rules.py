@@ -22,7 +22,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.version_facts import condition_variables
 from tondo.app.control.service import ControlService
 from tondo.app.errors import NotFound, TondoError, Unavailable
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.models.automation.service.actions import RuleActions, TrainCallback
 from tondo.app.models.automation.service.feed import (
     Firing,
@@ -327,7 +327,7 @@ class RuleEngine:
 
 
 def create_rule_engine(
-    platform: Platform, catalog: Catalog, gallery: AuditedRegistry, train: TrainCallback
+    platform: MetadataAndLake, catalog: Catalog, gallery: AuditedRegistry, train: TrainCallback
 ) -> RuleEngine:
     """Creates the rule engine for the process that owns the catalog and registry."""
     clock, alert_store = platform.clock, AlertStore(platform.home.alerts)

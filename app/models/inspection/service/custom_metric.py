@@ -6,7 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from tondo.app.errors import NotFound
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.registry import restore_code
 from tondo.app.models.runs import model_file
 from tondo.app.projects.apply import load_model
@@ -14,7 +14,7 @@ from tondo.training.definition.metrics import Metric
 from tondo.training.gallery import ModelVersion
 
 
-def load_custom_metric(platform: Platform, version: ModelVersion) -> Metric | None:
+def load_custom_metric(platform: MetadataStores, version: ModelVersion) -> Metric | None:
     """Returns the primary metric as it was trained or, if that code is gone, as it is now.
 
     The result is None if the metric is built in, or if the project no longer defines it.

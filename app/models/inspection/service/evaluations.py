@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.inspection.results import InputImportance, SegmentMetrics, VersionEvaluation
 from tondo.features.findings.results import convert_stored
 from tondo.training.evaluation_page.numbers import check_format, sort_by_importance
@@ -12,7 +12,7 @@ from tondo.training.gallery import ModelVersion
 from tondo.training.package.package import read_json
 
 
-def read_evaluation(platform: Platform, version: ModelVersion) -> PageNumbers:
+def read_evaluation(platform: MetadataStores, version: ModelVersion) -> PageNumbers:
     """Returns the data of a version's evaluation page. Raises NotFound if there is none."""
     if version.framework == "language":
         raise BadInput(
@@ -27,7 +27,7 @@ def read_evaluation(platform: Platform, version: ModelVersion) -> PageNumbers:
     return convert_stored(page)
 
 
-def describe_evaluation(platform: Platform, version: ModelVersion) -> VersionEvaluation:
+def describe_evaluation(platform: MetadataStores, version: ModelVersion) -> VersionEvaluation:
     """Returns a version's importances and segments."""
     page = read_evaluation(platform, version)
     total = SegmentSize(

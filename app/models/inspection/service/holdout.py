@@ -20,8 +20,8 @@ import pyarrow.parquet as pq
 from tondo.app.access.roles import Identity
 from tondo.app.data.features import check_readable, get_visible_training_set
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.models.inspection.service.evaluations import read_evaluation
 from tondo.app.models.runs import SERVED_FEATURES_FILE
 from tondo.features.offline.retrieval.splits import (
@@ -102,7 +102,7 @@ class Holdout:
         )
 
 
-def load_holdout(platform: Platform, caller: Identity, version: ModelVersion) -> Holdout:
+def load_holdout(platform: MetadataAndLake, caller: Identity, version: ModelVersion) -> Holdout:
     """Reads a version's test rows, except those that were erased.
 
     Raises NotFound if they are gone or hidden from the caller, and BadInput if a custom step

@@ -12,8 +12,8 @@ from tondo.app.access.roles import Identity
 from tondo.app.catalog.view_versions import version_grid
 from tondo.app.data.features import RowLineage, check_derived_table
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.projects.apply import check_source_readable
 from tondo.features.batch.timeline import format_time
 from tondo.features.definitions.decoding import from_data
@@ -49,7 +49,7 @@ class ActiveEntities:
 
 
 def select_active_entities(
-    platform: Platform, caller: Identity, version: ModelVersion, at: int | None
+    platform: MetadataAndLake, caller: Identity, version: ModelVersion, at: int | None
 ) -> ActiveEntities:
     """Selects the entities that would get a training row at ``at`` (UTC µs).
 
@@ -125,7 +125,7 @@ def _end_of_data(schedule: Schedule, last_event: int) -> int:
 
 
 def _open_source(
-    platform: Platform, caller: Identity, version: ModelVersion, name: str, table: str
+    platform: MetadataAndLake, caller: Identity, version: ModelVersion, name: str, table: str
 ) -> Source:
     """Finds an applied source, and checks that the caller may read it and that it is usable."""
     with platform.catalog() as catalog:

@@ -13,6 +13,7 @@ import pyarrow.parquet as pq
 from tondo.app.catalog.kept_views import frozen_reason, frozen_view_finding
 from tondo.app.data.features import expired_join_warnings, measure_source
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.features.batch.bad_value_remarks import bad_value_remarks
 from tondo.features.batch.join import spine_column
 from tondo.features.definitions.grid import Grid
@@ -91,7 +92,7 @@ def join_for_model(
 
 
 def frozen_view_warnings(
-    platform: Platform, version: ModelVersion, plan: ServicePlan
+    platform: MetadataAndLake, version: ModelVersion, plan: ServicePlan
 ) -> Iterator[Finding]:
     """Warns about a version's views that no longer get new rows."""
     for view in (each.view for each in plan.views):
@@ -99,7 +100,7 @@ def frozen_view_warnings(
             yield frozen_view_finding(version, view, reason)
 
 
-def frozen_view_reason(platform: Platform, view: FeatureView) -> str:
+def frozen_view_reason(platform: MetadataAndLake, view: FeatureView) -> str:
     """Returns why a view that was redefined no longer gets new rows, or "" if it does."""
     library = platform.library()
     applied = {each.name: each.fingerprint for each in library.views()}
@@ -107,7 +108,9 @@ def frozen_view_reason(platform: Platform, view: FeatureView) -> str:
     return frozen_reason(view, library) if is_redefined else ""
 
 
-def batch_deadline(platform: Platform, version: ModelVersion, plan: ServicePlan) -> Deadline | None:
+def batch_deadline(
+    platform: MetadataAndLake, version: ModelVersion, plan: ServicePlan
+) -> Deadline | None:
     """Returns the time after which the lake is too far behind for a version's rows, if any."""
     lake, views = platform.lake(), {}
     for each in locate_plan(lake, plan).views:

@@ -33,6 +33,8 @@ from tondo.app.governance.quotas import StorageQuota
 from tondo.app.installation.audit_log.record import audit_attempt, audit_failures
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.installation.table_owners import (
     TABLE_PROJECT_KEY,
     predictions_table,
@@ -155,7 +157,7 @@ def _output_project(catalog: Catalog, project: str, family: str) -> str:
     return "" if stored_family is None else stored_family.resource.project
 
 
-def _resolve_table_name(platform: Platform, project: str, table: str) -> str:
+def _resolve_table_name(platform: MetadataStores, project: str, table: str) -> str:
     return platform.names(TABLE).find_stored_name(project, TABLE, table) or table
 
 
@@ -368,7 +370,7 @@ def _build_lineage_entries(lake: Lake, origin: RowLineage, output_table: str) ->
 
 
 def _predict(
-    platform: Platform,
+    platform: Installation,
     model: BatchModel,
     joined_path: Path,
     out: Path,

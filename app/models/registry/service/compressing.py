@@ -11,6 +11,7 @@ import pyarrow as pa
 from tondo.app.control.client import control
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.models.registry.results import CompressionResult, CompressionVariant
 from tondo.app.models.registry.service.rebuild import (
     RecordedRun,
@@ -102,7 +103,7 @@ def compress(
         }
 
 
-def _served_features(platform: Platform, plan: ServicePlan) -> pa.Table | None:
+def _served_features(platform: MetadataAndLake, plan: ServicePlan) -> pa.Table | None:
     """Returns the feature service's most recently logged features, or None if there are none."""
     with platform.gallery() as gallery:
         versions = compatible_versions(platform, gallery, plan)

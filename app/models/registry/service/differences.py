@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from tondo.app.errors import BadInput
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.models.registry.results import ModelDifference
 from tondo.app.models.registry.service.rebuild import restore_run_inputs
 from tondo.app.models.runs import create_pinned_join, in_process_trainer
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 def measure_difference(
-    platform: Platform, first: ModelVersion, second: ModelVersion, advance: ProgressCallback
+    platform: MetadataAndLake, first: ModelVersion, second: ModelVersion, advance: ProgressCallback
 ) -> ModelDifference:
     """Compares two versions' primary metric on the newer version's test rows.
 

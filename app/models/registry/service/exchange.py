@@ -92,7 +92,7 @@ def export_version(
                 "exported_at": min(times.values(), default=platform.clock.now()),
                 "models": served_as(platform, version.family),
                 "freshness": exported_freshness(platform, version),
-                "time_column": training_time_column(platform, version),
+                "time_column": training_time_column(platform.home, version),
             }
             paths[FEATURES_FILE] = Path(folder, FEATURES_FILE)
             views = export_features(platform, version, features, paths[FEATURES_FILE])

@@ -21,6 +21,7 @@ from tondo.app.data.features import (
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.freshness_file import read_freshness
+from tondo.app.installation.home import Home
 from tondo.app.models.registry.service.batch_features import (
     frozen_view_reason,
     frozen_view_warnings,
@@ -45,7 +46,7 @@ def load_missing_grid_copies(
     """Loads a forecast's grid copies, unless they are current."""
     store, grid = platform.online(), plan.grid
     for view in (each.view for each in locate_plan(platform.lake(), plan).views) if grid else ():
-        with view_lock(platform, view.name, on_progress):
+        with view_lock(platform.home, view.name, on_progress):
             if grid and (versions := store.versions(view_id(view))):
                 record = read_online_records(platform.home, view.name).get(view_id(view))
                 until = record.until if record else None
@@ -82,10 +83,10 @@ def exported_grid_freshness(platform: Platform, version: ModelVersion) -> dict[s
     return {name: asdict(record) for name, record in records.items()}
 
 
-def training_time_column(platform: Platform, version: ModelVersion) -> str:
+def training_time_column(home: Home, version: ModelVersion) -> str:
     """Returns the name of the time in a version's training rows, or "" if they are not here."""
     with suppress(TondoError):
-        folder = platform.home.training_sets / version.lineage.training_set
+        folder = home.training_sets / version.lineage.training_set
         return load_training_set(folder).time_column
     return ""
 

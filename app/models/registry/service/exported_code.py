@@ -13,6 +13,7 @@ from tondo.app.access.roles import Identity
 from tondo.app.errors import DamagedData
 from tondo.app.installation.audit_log.record import try_record_change
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.registry.service.bundle import CODE_FOLDER
 from tondo.app.projects.user_code import (
     FUNCTION,
@@ -26,7 +27,7 @@ from tondo.app.projects.user_code import (
 from tondo.features.user_code.store import CodeStore
 
 
-def export_code(platform: Platform, package: Path, scratch: Path) -> dict[str, Path]:
+def export_code(platform: MetadataStores, package: Path, scratch: Path) -> dict[str, Path]:
     """Copies a package's functions into ``scratch``, and returns the artifacts to export."""
     folder, functions = scratch / CODE_FOLDER, _functions(_read_manifests(package))
     if not functions:
@@ -58,7 +59,7 @@ def importing_code(
             checksums.add(checksum)
     yield
     if functions:
-        with lock_code_store(platform):
+        with lock_code_store(platform.home):
             copy_bundles(source, platform.code_store(), {each.digest for each in functions})
         try_record_change(platform, "", family, "import code", summarize_code(functions))
 

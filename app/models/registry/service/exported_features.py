@@ -18,8 +18,10 @@ from tondo.app.data.features import check_readable, index_definition, index_lock
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.installation.pending_erasures import read_pending, wait_for_erasures
 from tondo.app.installation.store_owner import check_online_stores
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.registry.results import ExportedView
 from tondo.app.models.registry.service.bundle import ServedAs
 from tondo.app.models.registry.service.export_freshness import load_missing_grid_copies
@@ -53,7 +55,7 @@ class FeatureChoice:
     advance: ProgressCallback
 
 
-def served_as(platform: Platform, family: str) -> list[ServedAs]:
+def served_as(platform: MetadataStores, family: str) -> list[ServedAs]:
     """Returns the names under which a family is deployed, or else the family's own name."""
     with platform.catalog() as catalog:
         resources = catalog.resources("Deployment", "Project")
@@ -96,12 +98,16 @@ def export_features(
     wait_for_erasures(platform.home)
     check_online_stores(platform)
     load_missing_grid_copies(platform, plans[0], choice.advance)
-    erasures, store, results = _erasure_stamp(platform), platform.online(), list[ExportedView]()
+    erasures, store, results = (
+        _erasure_stamp(platform.home),
+        platform.online(),
+        list[ExportedView](),
+    )
     with (
         audit_attempt(platform, "ModelFamily", version.family, "export features", details),
         closing(FeatureCopy(file)) as copy,
     ):
-        online_versions = [_current_version(platform, store, name) for name in views]
+        online_versions = [_current_version(platform.home, store, name) for name in views]
         for index, online_version in enumerate(online_versions):
             view = views[online_version.view]
             choice.advance(f"export {view.name}", index, len(views))
@@ -119,11 +125,11 @@ def export_features(
             )
         _check_some_key_matches(results)
         if item_index:
-            with index_lock(platform):  # that of a version without an alias could be dropped
+            with index_lock(platform.home):  # that of a version without an alias could be dropped
                 if not usable_header(store, item_index.plan.index_id):
                     update_index(platform, item_index, choice.advance)
                 copy.apply(view_changes(store, store.versions(item_index.plan.index_id)[0]))
-        if _erasure_stamp(platform) != erasures or read_pending(platform.home).requests:
+        if _erasure_stamp(platform.home) != erasures or read_pending(platform.home).requests:
             raise Conflict("an erasure began during the export", "Export the version again.")
         copy.freeze()
     return results
@@ -150,19 +156,19 @@ def _check_some_key_matches(views: Sequence[ExportedView]) -> None:
             )
 
 
-def _current_version(platform: Platform, store: OnlineReads, view: str) -> Version:
+def _current_version(home: Home, store: OnlineReads, view: str) -> Version:
     hint = f"Run: tondo features materialize {view.partition('@')[0]}"
     if not (versions := store.versions(view)):
         raise Conflict(f"view {view} is not in the online store", hint)
-    for stale in read_pending(platform.home).stale_views:
+    for stale in read_pending(home).stale_views:
         if versions[0] in stale.versions and not stale.is_outage_snapshot:
             raise Conflict(f"view {view} has not been rebuilt since an erasure", hint)
     return versions[0]
 
 
-def _erasure_stamp(platform: Platform) -> set[tuple[str, int]]:
+def _erasure_stamp(home: Home) -> set[tuple[str, int]]:
     """Changes whenever an erasure begins or ends, since both write a proof."""
-    return {(f.name, f.stat().st_mtime_ns) for f in platform.home.erasures.glob("[!.]*.json")}
+    return {(f.name, f.stat().st_mtime_ns) for f in home.erasures.glob("[!.]*.json")}
 
 
 def _read_keys(path: Path, plans: Sequence[ServicePlan]) -> pa.Table:

@@ -19,6 +19,7 @@ from tondo.app.control.client import control, controlled_gallery
 from tondo.app.data.features import logged_version_filter
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.models.registry.results import ModelPruningCandidate, ModelPruningResult
 from tondo.app.models.runs import refresh_run_state
 from tondo.app.times import format_time
@@ -76,7 +77,7 @@ class PruningPlan:
         }
 
 
-def plan_pruning(platform: Platform, keep: int, older_than: int) -> PruningPlan:
+def plan_pruning(platform: MetadataAndLake, keep: int, older_than: int) -> PruningPlan:
     """Selects the model versions to prune.
 
     Candidates must be older than ``older_than`` µs. The ``keep`` most recent versions in each
@@ -151,7 +152,7 @@ def prune(platform: Platform, plan: PruningPlan, caller: str) -> int:
     return freed_bytes
 
 
-def _usage_lookup(platform: Platform) -> Callable[[ModelVersion], str]:
+def _usage_lookup(platform: MetadataAndLake) -> Callable[[ModelVersion], str]:
     """Returns a function that maps a version to the resource using it, or to "" if unused.
 
     A version counts as in use while its family has an active training run. It also counts as in use

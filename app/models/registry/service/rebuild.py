@@ -16,6 +16,9 @@ from tondo.app.control.client import control, controlled_gallery
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.models.registry.results import RebuiltModel
 from tondo.app.models.runs import (
     SERVED_FEATURES_FILE,
@@ -74,7 +77,7 @@ class RecordedRun:
 
 
 @contextmanager
-def restore_run_inputs(platform: Platform, version: ModelVersion) -> Iterator[RecordedRun]:
+def restore_run_inputs(platform: MetadataAndLake, version: ModelVersion) -> Iterator[RecordedRun]:
     """Temporarily restores the code and training rows that produced a version.
 
     Raises NotFound if an input is missing, Conflict if rows were erased, and BadInput if the
@@ -127,7 +130,7 @@ def _missing_input_error(version: ModelVersion, reason: str, hint: str) -> NotFo
 
 
 def _restore_train_step(
-    platform: Platform, version: ModelVersion, model: CanvasModel
+    platform: MetadataStores, version: ModelVersion, model: CanvasModel
 ) -> CanvasModel:
     """Restores the version's ``train`` step, including the teacher if the model was distilled."""
     parameters = version.lineage.parameters
@@ -146,7 +149,7 @@ def _restore_train_step(
 
 
 @contextmanager
-def restore_code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
+def restore_code(platform: MetadataStores, version: ModelVersion) -> Iterator[Path]:
     """Yields the original model file, from the stored code, a commit or an unchanged folder."""
     lineage = version.lineage
     if "bundle" in version.inputs and (stored_file := _stored_code(platform, version)):
@@ -177,7 +180,7 @@ def restore_code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
         yield file
 
 
-def _stored_code(platform: Platform, version: ModelVersion) -> Path | None:
+def _stored_code(platform: MetadataStores, version: ModelVersion) -> Path | None:
     """Returns the code that the version's family had when it had the version's definition."""
     with platform.catalog() as catalog:
         families = [*catalog.replaced("ModelFamily"), *catalog.resources("ModelFamily")]
@@ -204,7 +207,7 @@ def _extract_commit(project: Path, commit: str, folder: str) -> bool:
     return True
 
 
-def _restore_rows(platform: Platform, version: ModelVersion, folder: Path) -> Path:
+def _restore_rows(platform: OfflineStores, version: ModelVersion, folder: Path) -> Path:
     """Returns the path of the version's training rows, rejoining them if the file is missing."""
     set_id = version.lineage.training_set
     if not set_id:
@@ -234,7 +237,7 @@ def _restore_rows(platform: Platform, version: ModelVersion, folder: Path) -> Pa
     return folder / "data.parquet"
 
 
-def _restore_plan(platform: Platform, version: ModelVersion, file: Path) -> ServicePlan:
+def _restore_plan(platform: MetadataAndLake, version: ModelVersion, file: Path) -> ServicePlan:
     """Loads the version's service plan from its package, or else from the project's definitions."""
     try:
         path = platform.artifacts().path(version.digest)
@@ -311,14 +314,14 @@ def rebuild(platform: Platform, version: ModelVersion, advance: ProgressCallback
 
 
 def _restore_candidates(
-    platform: Platform, version: ModelVersion, run: RecordedRun, package: Package
+    platform: MetadataStores, version: ModelVersion, run: RecordedRun, package: Package
 ) -> Package:
     towers = version.inputs.get("towers", "")
     recommender = load_recommender(platform, run.model, run.service, run.file, towers)
     return add_candidates(package, recommender.plan, recommender.towers)
 
 
-def _fallback_reason(platform: Platform, version: ModelVersion) -> str:
+def _fallback_reason(platform: MetadataStores, version: ModelVersion) -> str:
     """Returns the stored reason that a version's estimator was not converted, or ""."""
     if version.framework != "python":
         return ""
@@ -330,7 +333,7 @@ def _fallback_reason(platform: Platform, version: ModelVersion) -> str:
 
 
 def _digest_mismatch_error(
-    platform: Platform, version: ModelVersion, new_package: Package
+    platform: MetadataStores, version: ModelVersion, new_package: Package
 ) -> DamagedData:
     recorded_env, current_env = version.lineage.environment, library_versions()
     # Ignore libraries that were not recorded, since their earlier versions are unknown.
@@ -351,7 +354,9 @@ def _digest_mismatch_error(
     )
 
 
-def _prediction_difference(platform: Platform, version: ModelVersion, new_package: Package) -> str:
+def _prediction_difference(
+    platform: MetadataStores, version: ModelVersion, new_package: Package
+) -> str:
     """Describes how much the predictions differ, or returns "" if that is unknown."""
     try:
         stored_samples = load_package(

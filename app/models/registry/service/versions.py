@@ -17,6 +17,9 @@ from tondo.app.control.client import control
 from tondo.app.errors import BadInput, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.models.registry.results import (
     AliasAtTime,
     ComparedModelMetric,
@@ -57,7 +60,7 @@ _TIME_FIELDS = frozenset({"created", "expires"})
 _DESCENDING_FIELDS = _TIME_FIELDS | {"version"}
 
 
-def list_versions(platform: Platform, family: str | None = None) -> list[ListedModel]:
+def list_versions(platform: MetadataStores, family: str | None = None) -> list[ListedModel]:
     """Lists model versions by family and number, optionally for one family."""
     with platform.gallery() as gallery:
         families = gallery.families() if family is None else (family,)
@@ -113,7 +116,7 @@ def _provenance(lineage: registry.Lineage) -> ModelProvenance:
     }
 
 
-def describe(platform: Platform, gallery: Gallery, version: ModelVersion) -> ModelDetails:
+def describe(platform: MetadataAndLake, gallery: Gallery, version: ModelVersion) -> ModelDetails:
     """Returns a version's details, including its output type if the package is readable."""
     from tondo.training.package import load_package
 
@@ -139,7 +142,7 @@ def describe(platform: Platform, gallery: Gallery, version: ModelVersion) -> Mod
     return {**model_record(gallery, version), "costs": costs, **extras}
 
 
-def _changed_tables(platform: Platform, version: ModelVersion) -> list[str]:
+def _changed_tables(platform: OfflineStores, version: ModelVersion) -> list[str]:
     """Returns the input tables that had files ingested after the version was created."""
     # These load Arrow, which the other commands on models do not need.
     from tondo.app.data.features import read_origins
@@ -176,7 +179,7 @@ def _describe_code(catalog: Catalog, version: ModelVersion, package: Package) ->
 
 
 def write_evaluation_page(
-    platform: Platform, version: ModelVersion, out: Path, costs: Costs
+    platform: MetadataStores, version: ModelVersion, out: Path, costs: Costs
 ) -> Path:
     """Writes the HTML evaluation report to ``out``. Raises NotFound if no evaluation is stored."""
     from tondo.training.evaluation_page import write_page
@@ -235,7 +238,7 @@ def move_alias(
 
 
 def update_labels(
-    platform: Platform, reference: str, labels: Mapping[str, str | None], who: str
+    platform: MetadataAndLake, reference: str, labels: Mapping[str, str | None], who: str
 ) -> ModelLabels:
     """Updates a version's labels and returns the full set. A value of None removes the label."""
     with platform.gallery() as gallery:
@@ -299,7 +302,7 @@ def rows(gallery: Gallery, versions: Iterable[ModelVersion]) -> Iterator[ListedM
 
 
 def search(
-    platform: Platform,
+    platform: MetadataStores,
     conditions: Iterable[str] = (),
     sort: str = "",
     limit: int | None = None,

@@ -10,8 +10,8 @@ import pyarrow.compute as pc
 
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.errors import BadInput, NotFound, TondoError, Unavailable
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_project import detect_project
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs.service.model_files import find_project_dir
 from tondo.app.models.runs.service.rows import RowSource, create_pinned_join
 from tondo.app.projects.user_code import store_plan_functions
@@ -45,7 +45,7 @@ from tondo.training.scoring.paired import count_distinct
 
 
 def load_recommender(
-    platform: Platform, model: CanvasModel, service: ServicePlan, file: Path, towers: str = ""
+    platform: MetadataStores, model: CanvasModel, service: ServicePlan, file: Path, towers: str = ""
 ) -> RunCandidates:
     """Resolves a model's candidates, with the version ``towers`` or else the one that it names."""
     assert model.candidates is not None
@@ -64,7 +64,9 @@ def load_recommender(
     return RunCandidates(plan, package.path, until)
 
 
-def _find_towers(platform: Platform, model: CanvasModel, file: Path, name: str) -> ModelVersion:
+def _find_towers(
+    platform: MetadataStores, model: CanvasModel, file: Path, name: str
+) -> ModelVersion:
     family, _, number = name.replace("@", ":").partition(":")
     with platform.catalog() as catalog:
         ranker = catalog.find("ModelFamily", model.family)

@@ -22,6 +22,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_json_atomically
 from tondo.app.installation.standing_erasures import follow_drafts
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.projects.apply import authorize_change, open_change, validate_against_tables
 from tondo.features.definitions.fingerprint import input_options
 from tondo.features.definitions.library import Library, resolve
@@ -83,7 +84,7 @@ def create_missing_resources(
             change.apply(reason=f"needed by a draft of {family.name}")
 
 
-def draft_library(platform: Platform, drafts: Sequence[Resource]) -> Library:
+def draft_library(platform: MetadataAndLake, drafts: Sequence[Resource]) -> Library:
     """Returns the definitions as they would be if the drafts were applied.
 
     Other services are not checked, because a draft may drop a feature that they read.
@@ -97,7 +98,9 @@ def draft_library(platform: Platform, drafts: Sequence[Resource]) -> Library:
     return platform.with_table_schemas(library)
 
 
-def check_promotable(platform: Platform, service: str, fingerprints: Collection[str]) -> None:
+def check_promotable(
+    platform: MetadataAndLake, service: str, fingerprints: Collection[str]
+) -> None:
     """Raises Conflict unless a draft's service and views are applied, so that it can be served."""
     library = platform.library()
     applied = {view.fingerprint for view in (*library.views(), *library.earlier_views())}

@@ -13,7 +13,8 @@ from tondo.app.catalog.version_checks import (
     rows_digest,
     without_texts,
 )
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs.service.promoting import open_gatekeeper
 from tondo.app.models.runs.service.request import RunRequest
 from tondo.features.findings import Finding
@@ -29,7 +30,7 @@ from tondo.training.run import Evidence
 
 
 def seen_rows_of(
-    platform: Platform, model: CanvasModel, code: CodeState, version: ModelVersion
+    home: Home, model: CanvasModel, code: CodeState, version: ModelVersion
 ) -> SeenRows | None:
     """Returns the rows that a version has learned, or None if they include no test row."""
     lineage, split = version.lineage, version.inputs.get("definition", {}).get("split")
@@ -37,10 +38,10 @@ def seen_rows_of(
     # A random split assigns an entity by its hash, so all installations hold out the same.
     if is_from_export and model.split.columns and split and split == code.definition.get("split"):
         return None
-    return load_seen_rows(version, platform.home.training_sets)
+    return load_seen_rows(version, home.training_sets)
 
 
-def run_objections(platform: Platform, family: str, file: Path) -> Objections:
+def run_objections(platform: MetadataStores, family: str, file: Path) -> Objections:
     """Also has the errors of the project's file, or a command would fail after it has promoted."""
     with open_gatekeeper(platform) as keeper:
         objections = keeper.objections(family)
@@ -56,7 +57,7 @@ def run_objections(platform: Platform, family: str, file: Path) -> Objections:
 
 
 def build_check(
-    platform: Platform,
+    platform: MetadataStores,
     request: RunRequest,
     family: str,
     code: CodeState,

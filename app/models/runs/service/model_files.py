@@ -14,9 +14,10 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.data.features import check_table_is_whole
 from tondo.app.errors import NotFound
 from tondo.app.installation.cluster import in_ray_job
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.home import Home
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs.service.spine_sources import resolve_spine_sources
 from tondo.app.models.runs.service.user_errors import locate_user_errors
 from tondo.app.projects.apply import capture_model, find_model, load_model
@@ -27,7 +28,7 @@ from tondo.training.definition.digests import definition_digests
 from tondo.training.provenance import CodeState, code_state
 
 
-def model_file(platform: Platform, family: str, project: Path | None = None) -> Path:
+def model_file(platform: MetadataStores, family: str, project: Path | None = None) -> Path:
     """Returns the path of the file that defines a model family.
 
     Searches ``project`` if given. Otherwise takes the file that was applied, as it is now, or the
@@ -70,7 +71,7 @@ def model_file(platform: Platform, family: str, project: Path | None = None) -> 
         ) from None
 
 
-def applied_model_file(platform: Platform, family: str) -> Path | None:
+def applied_model_file(platform: MetadataStores, family: str) -> Path | None:
     """Returns the model file of exactly the applied code, or None. This runs no code.
 
     For a family without stored code, it is the file that was applied.
@@ -85,7 +86,7 @@ def applied_model_file(platform: Platform, family: str) -> Path | None:
     return Path(resource.origin) if resource.origin and Path(resource.origin).exists() else None
 
 
-def production_model_file(platform: Platform, family: str) -> Path:
+def production_model_file(platform: MetadataStores, family: str) -> Path:
     """Returns the file that schedules, rules and monitors use. Raises NotFound.
 
     For a family without stored code, finding it may run the project's model files.
@@ -95,7 +96,7 @@ def production_model_file(platform: Platform, family: str) -> Path:
     return model_file(platform, family, latest_uploaded_project(platform, family))
 
 
-def latest_uploaded_project(platform: Platform, family: str) -> Path | None:
+def latest_uploaded_project(platform: MetadataStores, family: str) -> Path | None:
     """Returns the family's latest uploaded project; None if the family was applied locally."""
     with platform.catalog() as catalog:
         stored_family = catalog.find("ModelFamily", family)
@@ -126,7 +127,7 @@ def copy_to_run(home: Home, file: Path, run_id: str) -> Path:
     return folder / file.relative_to(project)
 
 
-def _find_model_file(platform: Platform, family: str, folders: Sequence[Path]) -> Path:
+def _find_model_file(platform: MetadataStores, family: str, folders: Sequence[Path]) -> Path:
     """Finds a family's model file, also trying the name without its project prefix."""
     with locate_user_errors(*folders):
         try:
@@ -156,13 +157,13 @@ def _search_folders(catalog: Catalog, project: str) -> list[Path]:
     )
 
 
-def load_project_model(platform: Platform, file: Path) -> CanvasModel:
+def load_project_model(platform: MetadataAndLake, file: Path) -> CanvasModel:
     """Loads a model and resolves its family, services and table to their stored names."""
     return _with_stored_names(platform, file, _load_model(platform, file))
 
 
 def load_model_and_code(
-    platform: Platform, file: Path, drafts: Sequence[Resource] = ()
+    platform: MetadataAndLake, file: Path, drafts: Sequence[Resource] = ()
 ) -> tuple[CanvasModel, CodeState]:
     """Loads a model as ``load_project_model`` does, with the state of its code for a version."""
     model = _load_model(platform, file)
@@ -172,12 +173,12 @@ def load_model_and_code(
     return _with_stored_names(platform, file, model, drafts), code
 
 
-def _load_model(platform: Platform, file: Path) -> CanvasModel:
+def _load_model(platform: MetadataStores, file: Path) -> CanvasModel:
     with locate_user_errors(find_import_roots(file)[1]):
         return load_model(file, may_be_stored=_is_stored(platform, file))
 
 
-def _is_stored(platform: Platform, file: Path) -> bool:
+def _is_stored(platform: MetadataStores, file: Path) -> bool:
     """Whether a file is stored or uploaded code, or is all that an applied family has of it."""
     if is_stored_code(file) or file.resolve().is_relative_to(platform.home.training.resolve()):
         return True
@@ -188,7 +189,7 @@ def _is_stored(platform: Platform, file: Path) -> bool:
 
 
 def _with_stored_names(
-    platform: Platform, file: Path, model: CanvasModel, drafts: Sequence[Resource] = ()
+    platform: MetadataAndLake, file: Path, model: CanvasModel, drafts: Sequence[Resource] = ()
 ) -> CanvasModel:
     model = replace(model, services=())  # a run finds them by name, with their tables' schemas
     names = platform.names(TABLE, "FeatureService", "ModelFamily")
@@ -220,7 +221,9 @@ def _with_stored_names(
     )
 
 
-def _with_applied_metadata(platform: Platform, model: CanvasModel, project: str) -> CanvasModel:
+def _with_applied_metadata(
+    platform: MetadataStores, model: CanvasModel, project: str
+) -> CanvasModel:
     """A new owner or description is applied without new code."""
     name = platform.names("ModelFamily").get_or_allocate(project, "ModelFamily", model.family)
     with platform.catalog() as catalog:
@@ -230,7 +233,7 @@ def _with_applied_metadata(platform: Platform, model: CanvasModel, project: str)
     return replace(model, owner=family.resource.owner, description=family.resource.description)
 
 
-def _applied_project(platform: Platform, folder: Path, family: str) -> str:
+def _applied_project(platform: MetadataStores, folder: Path, family: str) -> str:
     """Returns the project that a folder without a project file was applied as, or ""."""
     with platform.catalog() as catalog:
         names = [each.name for each in catalog.resources("Project") if each.origin == str(folder)]

@@ -10,7 +10,8 @@ from typing import Any
 
 from tondo.app.catalog.model_differences import format_definition_changes
 from tondo.app.errors import Conflict, TondoError
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs.service.model_files import find_project_dir
 from tondo.app.projects.apply import preview_library
 from tondo.app.projects.user_code import is_stored_code
@@ -79,7 +80,7 @@ class ProjectEdits:
         return [Finding("unapplied-features", text, hint, subject=service, severity="error")]
 
 
-def check_applied_definition(platform: Platform, family: str, code: CodeState) -> None:
+def check_applied_definition(platform: MetadataStores, family: str, code: CodeState) -> None:
     """Raises Conflict unless code that stands for the applied model defines it here, too."""
     spec = _family_spec(platform, family)
     stored_digest = spec.get("code", {}).get("digest", "")
@@ -96,7 +97,7 @@ def check_applied_definition(platform: Platform, family: str, code: CodeState) -
 
 
 def find_project_edits(
-    platform: Platform, model: CanvasModel, file: Path, code: CodeState | None = None
+    platform: MetadataAndLake, model: CanvasModel, file: Path, code: CodeState | None = None
 ) -> ProjectEdits:
     """Compares the project of a model file with what is applied. This runs the project's code."""
     if is_stored_code(file):  # its copy of the features is there only to be imported
@@ -105,7 +106,7 @@ def find_project_edits(
     return replace(_feature_edits(platform, model, file), model=changes)
 
 
-def _family_spec(platform: Platform, family: str) -> Mapping[str, Any]:
+def _family_spec(platform: MetadataStores, family: str) -> Mapping[str, Any]:
     with platform.catalog() as catalog:
         stored_family = catalog.find("ModelFamily", family)
     return stored_family.resource.spec if stored_family else {}
@@ -122,7 +123,7 @@ def _list(changes: Sequence[str]) -> str:
     return "; ".join(changes[:_MAX_CHANGES]) + (f"; and {omitted:,} more" if omitted else "")
 
 
-def _feature_edits(platform: Platform, model: CanvasModel, file: Path) -> ProjectEdits:
+def _feature_edits(platform: MetadataAndLake, model: CanvasModel, file: Path) -> ProjectEdits:
     applied, folder = platform.library(), find_project_dir(file)
     if not (folder / DEFINITIONS_FILE).exists():
         return ProjectEdits()
@@ -163,7 +164,9 @@ def _feature_edits(platform: Platform, model: CanvasModel, file: Path) -> Projec
     return ProjectEdits(new, refs or whole, sources)
 
 
-def _with_applied_functions(platform: Platform, new: ServicePlan, old: ServicePlan) -> ServicePlan:
+def _with_applied_functions(
+    platform: MetadataStores, new: ServicePlan, old: ServicePlan
+) -> ServicePlan:
     """Replaces each function of a plan by the applied one that has the same source code."""
     text = json.dumps(to_data(new))
     listings = [*filter(None, map(platform.code_store().listing, sorted(code_digests(old))))]

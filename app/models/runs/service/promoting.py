@@ -14,6 +14,7 @@ from tondo.app.control.client import Control, controlled_gallery
 from tondo.app.errors import Cancelled, Conflict, TondoError, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs.service.request import RunRequest
 from tondo.training.gallery import AliasMove, ModelVersion, aliases_of
 
@@ -23,14 +24,14 @@ _ATTEMPTS = 5
 
 
 @contextmanager
-def open_gatekeeper(platform: Platform) -> Iterator[Gatekeeper]:
+def open_gatekeeper(platform: MetadataStores) -> Iterator[Gatekeeper]:
     """Yields a gatekeeper that reads the stores as they are now."""
     with platform.catalog() as catalog, platform.gallery() as gallery:
         yield Gatekeeper(catalog, gallery, platform.artifacts(), platform.clock)
 
 
 def check_version(
-    platform: Platform,
+    platform: MetadataStores,
     version: ModelVersion,
     predecessor: ModelVersion | None,
     target: str,

@@ -513,7 +513,7 @@ class Run:
         champion_metrics: dict[str, float | None] = {}
         if version is not None:
             champion = self._load_package(version)
-            seen_rows = seen_rows_of(self.platform, self.model, self.code, version)
+            seen_rows = seen_rows_of(self.platform.home, self.model, self.code, version)
             champion_metrics = {
                 name: version.metric(name) for name in ("auc", str(self.model.metric))
             }

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.errors import Conflict
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
 
 
-def allocate_run_id(platform: Platform, caller: Identity, family: str, requested_id: str) -> str:
+def allocate_run_id(
+    platform: MetadataStores, caller: Identity, family: str, requested_id: str
+) -> str:
     """Allocates the requested run ID, or returns "" if no ID was requested.
 
     The family name is prepended if another project already uses the ID, or if the ID starts with

@@ -9,7 +9,7 @@ from tondo.app.catalog.model_versions import overall_test_metrics
 from tondo.app.catalog.run_phases import SUCCEEDED
 from tondo.app.catalog.run_status import is_draft_run
 from tondo.app.errors import BadInput
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs.results import TrainingDetails, TrainingResult
 from tondo.features.definitions.serial import to_canonical_json
 from tondo.features.findings.results import with_findings
@@ -144,7 +144,7 @@ def _code_fingerprint(model: CanvasModel, inputs: RunInputs) -> list[Any]:
     return [model.family, model.settings(), inputs.code.digest]
 
 
-def version_with_inputs(platform: Platform, digest: str) -> int | None:
+def version_with_inputs(platform: MetadataStores, digest: str) -> int | None:
     """Returns the version that was trained from inputs with this digest, if any."""
     with platform.catalog() as catalog:
         runs = catalog.list_by_phase("Run", SUCCEEDED)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role, caller
 from tondo.app.catalog.data_rights import project_identity
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.submitters import AUTOMATION_PREFIXES
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs.service.request import RunRequest
 from tondo.app.models.runs.service.rows import RowSource
 from tondo.app.operations.data_access import DataAccess
@@ -31,7 +31,7 @@ def check_run_rights(
     access.require(can_read_rows and can_read_features, f"model {request.family}")
 
 
-def _run_identity(platform: Platform, request: RunRequest) -> Identity | None:
+def _run_identity(platform: MetadataStores, request: RunRequest) -> Identity | None:
     """Returns whose rights a run has, or None for a local user."""
     if request.by.startswith(AUTOMATION_PREFIXES):
         kind, _, name = request.by.partition("/")

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.installation.cluster import Cluster, connect
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.models.runs.service.user_errors import locate_user_errors
 from tondo.app.projects.apply import load_model
 from tondo.features.system.project_folders import find_import_roots, list_project_files
@@ -19,7 +19,7 @@ from tondo.training.dataset import TrainingFrame
 from tondo.training.definition.metrics import Metric
 
 
-def run_exchange(platform: Platform, cluster: Cluster | None, run_id: str) -> str:
+def run_exchange(platform: Installation, cluster: Cluster | None, run_id: str) -> str:
     """Returns the URL for a run's temporary files, or "" if all its processes share a disk."""
     if cluster is None or cluster.is_managed:
         return ""

@@ -27,13 +27,15 @@ from tondo.app.catalog.run_status import LOST_RUN_MESSAGE, final_status, run_mes
 from tondo.app.catalog.store import Catalog
 from tondo.app.control.client import Control, control
 from tondo.app.errors import DamagedData, NotFound
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.files import latest_progress, read_error, read_result
 from tondo.app.installation.run_lookup import find_stored_run
 from tondo.app.installation.settings import Settings
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs.results import (
     ListedRun,
     RunDetails,
@@ -60,7 +62,7 @@ _PAGE_SIZE = 100
 
 
 def list_runs(
-    platform: Platform,
+    platform: MetadataStores,
     is_shown: Callable[[Resource], bool] = lambda run: True,
     limit: int | None = None,
 ) -> list[ListedRun]:
@@ -88,7 +90,7 @@ def _iter_newest_runs(catalog: Catalog) -> Iterator[StoredResource]:
         offset += len(runs)
 
 
-def describe(platform: Platform, run: StoredResource) -> RunDetails:
+def describe(platform: MetadataStores, run: StoredResource) -> RunDetails:
     """Returns the details of a run and its model version."""
     with platform.gallery() as gallery:
         version = _find_run_version(gallery, run)
@@ -123,7 +125,7 @@ def describe(platform: Platform, run: StoredResource) -> RunDetails:
     }
 
 
-def evaluation_findings(platform: Platform, version: ModelVersion) -> list[Finding]:
+def evaluation_findings(platform: MetadataStores, version: ModelVersion) -> list[Finding]:
     """Returns the warnings from a version's evaluation, such as suspected data leakage."""
     if version.evaluation:
         with suppress(NotFound, DamagedData, OSError, ValueError):
@@ -140,12 +142,12 @@ def load_training_result(folder: Path) -> TrainingResult:
     return result
 
 
-def find_run(platform: Platform, reference: str) -> StoredResource:
+def find_run(platform: MetadataStores, reference: str) -> StoredResource:
     """Looks up a run by ID, ID suffix or model version. Raises NotFound."""
     return refresh_run_state(platform, find_stored_run(platform, reference))
 
 
-def refresh_run_state(platform: Platform, run: StoredResource) -> StoredResource:
+def refresh_run_state(platform: Installation, run: StoredResource) -> StoredResource:
     """Returns the run, marked as failed if its process died while the platform was down.
 
     While the platform is up, the control plane detects lost runs and updates their status.
@@ -169,7 +171,7 @@ def close_lost_run(home: Home, settings: Settings, run: StoredResource) -> Store
     return replace(run, status=final_status(run, phase, message, ended_at, **costs))
 
 
-def cancel(platform: Platform, name: str) -> ListedRun | RunState:
+def cancel(platform: MetadataAndLake, name: str) -> ListedRun | RunState:
     """Cancels a run in any process and waits for it to stop.
 
     Returns its final state. A run that was already registering its version still succeeds.

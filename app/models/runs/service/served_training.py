@@ -23,7 +23,7 @@ from tondo.app.data.features import (
     request_ids,
 )
 from tondo.app.errors import BadInput
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs.service.run_folder import SERVED_FEATURES_FILE
 from tondo.features.definitions.comparison import plan_covers
 from tondo.features.definitions.plan import ServicePlan
@@ -95,7 +95,7 @@ def logged_features(
 
 
 def compatible_versions(
-    platform: Platform, gallery: Gallery, plan: ServicePlan
+    platform: MetadataStores, gallery: Gallery, plan: ServicePlan
 ) -> set[FamilyVersion]:
     """Returns the model versions whose feature definitions are compatible with the plan."""
     versions = set()

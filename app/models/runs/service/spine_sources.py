@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from tondo.app.catalog.names import TABLE
 from tondo.app.errors import DefinitionError
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 
 if TYPE_CHECKING:
     from tondo.features.definitions.sources import Source
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def resolve_spine_sources(
-    platform: Platform, model: CanvasModel, project: str, *, is_stored: bool = False
+    platform: MetadataAndLake, model: CanvasModel, project: str, *, is_stored: bool = False
 ) -> Spine:
     """Returns the model's spine with its project's applied sources and stored table names.
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from tondo.app.installation.cluster import Cluster, connect
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.models.runs.service.request import RunRequest
 from tondo.app.times import format_time
 from tondo.features.definitions.plan import ServicePlan
@@ -52,7 +52,7 @@ def check_local_gpu(model: CanvasModel) -> None:
 
 
 def create_trainer(
-    platform: Platform, model: CanvasModel, cluster: Cluster | None, run_exchange: str = ""
+    platform: Installation, model: CanvasModel, cluster: Cluster | None, run_exchange: str = ""
 ) -> Trainer:
     """Returns a Ray trainer if a cluster is up, otherwise an in-process trainer."""
     if cluster is None:
@@ -75,7 +75,7 @@ def create_trainer(
 
 
 def create_baseline_trainer(
-    platform: Platform, model: CanvasModel, cluster: Cluster | None
+    platform: Installation, model: CanvasModel, cluster: Cluster | None
 ) -> Trainer:
     """Returns the trainer for baselines, which get a GPU if the model's own training has one."""
     step_resources = model.step_resources.get("train")

@@ -33,6 +33,9 @@ from tondo.app.installation.jobs.submitters import (
     resolve_submitter,
     submitter_variables,
 )
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs.results import TrainingResult
 from tondo.app.models.runs.service import run_folder
 from tondo.app.models.runs.service.checking.run import CheckRun
@@ -93,7 +96,7 @@ def submit_and_wait(
         raise
 
 
-def resolve_project(platform: Platform, request: RunRequest) -> RunRequest:
+def resolve_project(platform: MetadataStores, request: RunRequest) -> RunRequest:
     """Returns the request with the model's project filled in, if it needs one. Raises NotFound."""
     if request.uses_applied_code:
         return request
@@ -103,7 +106,7 @@ def resolve_project(platform: Platform, request: RunRequest) -> RunRequest:
     return replace(request, project=find_project_dir(file))
 
 
-def _uploaded_project(platform: Platform, request: RunRequest) -> Path | None:
+def _uploaded_project(platform: MetadataStores, request: RunRequest) -> Path | None:
     """Returns the stored or uploaded project, or None if the code is available locally.
 
     Uploaded code is only executed in Ray jobs.
@@ -147,7 +150,7 @@ def start(platform: Platform, request: RunRequest) -> None:
     _record_pending(platform, request)
 
 
-def _record_pending(platform: Platform, request: RunRequest) -> None:
+def _record_pending(platform: MetadataAndLake, request: RunRequest) -> None:
     """Records a run as pending, so a failure is visible even if its job never starts."""
     with platform.catalog() as catalog:
         if catalog.find("Run", request.run_id) is not None:  # as for schedules and retries
@@ -163,7 +166,7 @@ def _record_pending(platform: Platform, request: RunRequest) -> None:
         control_service.ask("accept_run", {**run, "status": serialize_status(status)})
 
 
-def _identity_env_vars(platform: Platform, request: RunRequest) -> dict[str, str]:
+def _identity_env_vars(platform: MetadataStores, request: RunRequest) -> dict[str, str]:
     """Returns environment variables that give the model's code the requester's identity."""
     if platform.settings.http.api == "off":  # then there are no teams, and no API to call
         return {}
@@ -176,7 +179,7 @@ def _identity_env_vars(platform: Platform, request: RunRequest) -> dict[str, str
     return submitter_variables(submitter and replace(submitter, job=job_id_for_run(request.run_id)))
 
 
-def local_training_reason(platform: Platform, request: RunRequest) -> str:
+def local_training_reason(platform: MetadataAndLake, request: RunRequest) -> str:
     """Returns the reason to train in this process, which avoids a Ray job's startup time.
 
     Returns "" to use a job: for large data, or if the model requests workers or other resources.
@@ -214,7 +217,7 @@ def submit_unless_active(platform: Platform, request: RunRequest) -> None:
     start(platform, resolve_project(platform, request))
 
 
-def follow(platform: Platform, run_id: str, on_progress: ProgressCallback) -> TrainingResult:
+def follow(platform: Installation, run_id: str, on_progress: ProgressCallback) -> TrainingResult:
     """Waits for a run's Ray job and returns the result. Raises the run's error on failure."""
     cluster = platform.cluster()
     if cluster is None:
@@ -303,7 +306,7 @@ def run_in_process(
 
 
 def check_request(
-    platform: Platform, version: ModelVersion, predecessor: ModelVersion | None, by: str = ""
+    platform: MetadataStores, version: ModelVersion, predecessor: ModelVersion | None, by: str = ""
 ) -> RunRequest:
     """Without an applied model, as for a notebook's drafts, a version's own upload is used."""
     request = new_check_request(version, predecessor, by)
@@ -345,7 +348,7 @@ def _run_type(request: RunRequest, model: CanvasModel) -> type[Run]:
     return BacktestRun
 
 
-def resume_search(platform: Platform, request: RunRequest) -> RunRequest:
+def resume_search(platform: Installation, request: RunRequest) -> RunRequest:
     """Reopens the family's last interrupted search and returns its original request.
 
     Raises NotFound if no search was interrupted, Conflict if it is still running, and BadInput if

@@ -35,6 +35,7 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.submitters import current_job_id
 from tondo.app.installation.settings import Settings
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.models.runs.service.compute_usage import (
     USAGE_FILE,
     iter_standalone_usage,
@@ -169,7 +170,7 @@ def _projects_by_family(catalog: Catalog) -> Mapping[str, str]:
 
 
 def _usage_by_project(
-    platform: Platform,
+    platform: Installation,
     catalog: Catalog,
     projects: Mapping[str, str],
     excluded_run: str = "",
@@ -216,7 +217,7 @@ def _usage_by_project(
 
 
 def _active_runs(
-    platform: Platform, catalog: Catalog, open_jobs: Mapping[str, Mapping[str, str]]
+    platform: Installation, catalog: Catalog, open_jobs: Mapping[str, Mapping[str, str]]
 ) -> Iterator[TrainingSlot]:
     """Yields the active training runs, possibly with duplicates.
 

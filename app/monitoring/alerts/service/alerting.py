@@ -14,9 +14,9 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.check_failures import Unknown, to_inconclusive_check
 from tondo.app.control.client import control
 from tondo.app.errors import TondoError
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.home import Home
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.monitoring.alerts.policy.deployments import not_serving_alerts, rollout_alerts
 from tondo.app.monitoring.alerts.policy.findings import (
     REOPEN_WINDOWS,
@@ -73,7 +73,7 @@ class Alerting:
     check leaves existing alerts open. A check that stays inconclusive triggers a separate alert.
     """
 
-    def __init__(self, platform: Platform, catalog: Catalog) -> None:
+    def __init__(self, platform: MetadataAndLake, catalog: Catalog) -> None:
         self._settings = platform.settings.alerts
         self._clock = platform.clock
         self._started_at = platform.clock.now()
@@ -254,7 +254,7 @@ def list_alerts(home: Home, clock: Clock) -> list[ListedAlert]:
     ]
 
 
-def silence_alerts(platform: Platform, resource: str, duration: int, reason: str) -> str:
+def silence_alerts(platform: MetadataAndLake, resource: str, duration: int, reason: str) -> str:
     """Silences a resource's alerts for ``duration`` µs and returns the expiry time.
 
     Raises NotFound if the resource does not exist.

@@ -9,7 +9,8 @@ from tondo.app.catalog.served_models import project_specs, served_models, servic
 from tondo.app.catalog.specs import Slo
 from tondo.app.check_failures import Unknown, to_inconclusive_check
 from tondo.app.errors import DefinitionError, NotFound
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.monitoring.alerts.policy.findings import Alert, Finding
 from tondo.app.monitoring.quality import check_freshness, count_failed_attempts, latest_check
 from tondo.features.definitions.library import resolve
@@ -19,7 +20,7 @@ from tondo.features.durations import duration
 _DEFAULT_FRESHNESS = Slo().freshness
 
 
-def skew_alerts(platform: Platform) -> Iterator[Finding]:
+def skew_alerts(platform: MetadataStores) -> Iterator[Finding]:
     """Yields an alert for each feature service whose served and recomputed values differ."""
     with platform.catalog() as catalog:
         services = catalog.resources("FeatureService")
@@ -52,7 +53,7 @@ def skew_alerts(platform: Platform) -> Iterator[Finding]:
             yield Unknown(service.address)
 
 
-def staleness_alerts(platform: Platform) -> Iterator[Finding]:
+def staleness_alerts(platform: MetadataAndLake) -> Iterator[Finding]:
     """Yields an alert for each stale source that a deployed model depends on.
 
     Batch sources are checked only if the project sets a freshness SLO.
@@ -85,7 +86,7 @@ def staleness_alerts(platform: Platform) -> Iterator[Finding]:
         yield Alert(address, "stale", text, f"Run: tondo {command}")
 
 
-def _freshness_slos(platform: Platform) -> list[tuple[Source, int, str]]:
+def _freshness_slos(platform: MetadataAndLake) -> list[tuple[Source, int, str]]:
     """Returns each monitored source, its strictest freshness SLO (µs), and that SLO's project."""
     with platform.catalog() as catalog:
         resources = catalog.resources("Deployment", "Project")

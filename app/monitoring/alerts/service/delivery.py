@@ -8,9 +8,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from threading import Thread
 
 from tondo.app.errors import Conflict, Unavailable
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.settings import Settings
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.monitoring.alerts.results import AlertMessage
 from tondo.app.monitoring.alerts.service.alert_store import ActiveSilence, AlertStore, StoredAlert
 from tondo.app.monitoring.alerts.service.channels import PartlyDelivered, Rejected
@@ -40,7 +40,7 @@ recipients are blocked during that time.
 class AlertDispatcher:
     """Sends alerts in the background, so that the control loop never waits for a receiver."""
 
-    def __init__(self, platform: Platform) -> None:
+    def __init__(self, platform: Installation) -> None:
         self._settings = platform.settings.alerts
         self._clock = platform.clock
         self._alert_store = AlertStore(platform.home.alerts)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tondo.app.check_failures import to_inconclusive_check
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.monitoring.alerts.policy.findings import Alert, Finding
 from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.sources import Source
@@ -14,7 +14,7 @@ from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Lake, Snapshot
 
 
-def expectation_alerts(platform: Platform) -> Iterator[Finding]:
+def expectation_alerts(platform: MetadataAndLake) -> Iterator[Finding]:
     """Yields an alert for each source that violates its expectations."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list("Source")]

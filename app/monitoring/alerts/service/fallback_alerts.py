@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.served_models import served_models
 from tondo.app.check_failures import Unknown
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.monitoring.alerts.policy.findings import REOPEN_WINDOWS, Alert, Finding
 from tondo.serving.models.fallback_counts import FallbackUsage
 
@@ -45,7 +46,7 @@ class _ResponseCounts:
 class FallbackCheck:
     """Raises an alert for each deployment whose fallback serves over 10% of its requests."""
 
-    def __init__(self, platform: Platform) -> None:
+    def __init__(self, platform: MetadataStores) -> None:
         self._platform = platform
         self._response_counts: dict[str, _ResponseCounts] = {}
 
@@ -83,7 +84,7 @@ class FallbackCheck:
                 usage.reason = reason or usage.reason
 
 
-def take_counts(platform: Platform) -> list[FallbackUsage]:
+def take_counts(platform: Installation) -> list[FallbackUsage]:
     """Returns and resets each replica's fallback counters, or returns [] if Serve is down."""
     if platform.cluster() is None:
         return []

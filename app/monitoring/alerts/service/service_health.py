@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from tondo.app.check_failures import Unknown
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.services import Service, enabled_services, running_services
+from tondo.app.installation.stores.installation import Installation
 from tondo.features.durations import MINUTE
 
 _GRACE_PERIOD = 2 * MINUTE
@@ -17,7 +17,9 @@ class ServiceCheck:
     """Detects optional services that were started but are no longer running."""
 
     def __init__(
-        self, platform: Platform, list_running: Callable[[], Collection[Service]] = running_services
+        self,
+        platform: Installation,
+        list_running: Callable[[], Collection[Service]] = running_services,
     ) -> None:
         self._platform, self._list_running = platform, list_running
         self._down_since: dict[Service, int] = {}

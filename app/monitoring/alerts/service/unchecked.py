@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from tondo.app.catalog.platform_parts import CHECKS, FRONT_DOOR, ONLINE_STORE, PREDICTORS, SERVICES
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.monitoring.alerts.results import ListedAlert
 from tondo.app.monitoring.alerts.service.check_ledger import read_checks
 from tondo.app.times import format_time
@@ -37,7 +37,7 @@ class CoverageGap:
     is_public: bool = False
 
 
-def coverage_gaps(platform: Platform) -> list[CoverageGap]:
+def coverage_gaps(platform: Installation) -> list[CoverageGap]:
     """Returns the gaps in alert coverage, except those that have already raised an alert."""
     checked_at, gaps = read_checks(platform.home.alert_checks)
     if platform.cluster() is None:
@@ -55,7 +55,7 @@ def coverage_gaps(platform: Platform) -> list[CoverageGap]:
     ]
 
 
-def coverage_gap_rows(platform: Platform, can_view: Callable[[str], bool]) -> list[ListedAlert]:
+def coverage_gap_rows(platform: Installation, can_view: Callable[[str], bool]) -> list[ListedAlert]:
     """Returns one display-only row for the alert list per resource with a coverage gap."""
     rows: dict[str, ListedAlert] = {}
     for gap in coverage_gaps(platform):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tondo.app.access.hints import adapt_hint_to_role
 from tondo.app.access.roles import Identity, Role
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.monitoring.alerts.results import ListedAlert
 from tondo.app.monitoring.alerts.service.alerting import list_alerts
 from tondo.app.monitoring.alerts.service.owners import former_projects
@@ -12,7 +12,7 @@ from tondo.app.monitoring.alerts.service.unchecked import coverage_gap_rows, out
 from tondo.app.operations.project_lookup import subject_project_lookup
 
 
-def visible_alerts(platform: Platform, caller: Identity) -> list[ListedAlert]:
+def visible_alerts(platform: MetadataStores, caller: Identity) -> list[ListedAlert]:
     """Returns the alerts that a caller can view, preceded by any gaps in alert coverage."""
     lookup_project, alerts = (
         subject_project_lookup(platform),

@@ -13,8 +13,8 @@ from urllib.parse import urlsplit
 import orjson
 import yaml
 
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import CONFIG_DIR, Settings
+from tondo.app.installation.stores.installation import Installation
 from tondo.features.values.yaml_text import read_foreign_yaml
 
 _TEMPLATE_DIR = CONFIG_DIR / "monitoring"
@@ -34,7 +34,7 @@ class MetricDescription(TypedDict):
     says: str
 
 
-def export(platform: Platform, folder: Path) -> list[Path]:
+def export(platform: Installation, folder: Path) -> list[Path]:
     """Writes the Prometheus and Grafana files to ``folder`` and returns their paths."""
     folder.mkdir(parents=True, exist_ok=True)
     prometheus_path, rules_path = folder / "prometheus.yaml", folder / _RULES_FILENAME
@@ -61,7 +61,7 @@ def load_metric_descriptions() -> Mapping[str, Mapping[str, MetricDescription]]:
     return groups
 
 
-def _prometheus_config(platform: Platform) -> dict[str, Any]:
+def _prometheus_config(platform: Installation) -> dict[str, Any]:
     """Returns the Prometheus configuration, which finds nodes through Ray's discovery file."""
     settings = platform.settings
     discovery_file = platform.ray_folder / "prom_metrics_service_discovery.json"
@@ -139,7 +139,7 @@ def _panel_queries(name: str, labels: list[str]) -> Iterator[tuple[str, str, str
         yield "A", f"max by ({group_by}) ({metric})", legend or "all"
 
 
-def _export_grafana(platform: Platform, folder: Path) -> list[Path]:
+def _export_grafana(platform: Installation, folder: Path) -> list[Path]:
     """Writes a Grafana configuration that provisions the Tondo and Ray dashboards.
 
     ``folder`` must be absolute and contain the Tondo dashboard.

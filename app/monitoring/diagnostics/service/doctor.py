@@ -36,6 +36,10 @@ from tondo.app.installation.libraries import missing_client_errors
 from tondo.app.installation.operating_system import HAPROXY_HINT, SHARED_MEMORY
 from tondo.app.installation.private_files import exposed_secrets
 from tondo.app.installation.settings import single_node_settings
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.metadata import MetadataStores
+from tondo.app.installation.stores.offline import OfflineStores
+from tondo.app.installation.stores.online import OnlineStores
 from tondo.app.monitoring.alerts import AlertStore, coverage_gaps
 from tondo.app.monitoring.diagnostics.results.status import DoctorFinding
 from tondo.app.monitoring.diagnostics.service.certificates import check_certificates
@@ -105,7 +109,7 @@ def _run_check(
         return [CheckOutcome(name, BROKEN, f"{type(error).__name__}: {error}", install_hint(error))]
 
 
-def _python(platform: Platform) -> Iterator[CheckOutcome]:
+def _python(platform: Installation) -> Iterator[CheckOutcome]:
     version = machine.python_version()
     is_supported = (3, 11) <= sys.version_info < (3, 14)
     hint = "" if is_supported else "Use Python 3.11 to 3.13."
@@ -114,7 +118,7 @@ def _python(platform: Platform) -> Iterator[CheckOutcome]:
     )
 
 
-def _packages(platform: Platform) -> Iterator[CheckOutcome]:
+def _packages(platform: Installation) -> Iterator[CheckOutcome]:
     versions = {name: _installed_version(name) for name in _REQUIRED_PACKAGES}
     missing_packages = [name for name, version in versions.items() if version is None]
     if missing_packages:
@@ -125,7 +129,7 @@ def _packages(platform: Platform) -> Iterator[CheckOutcome]:
         yield CheckOutcome("packages", OK, message)
 
 
-def _compiled_module(platform: Platform) -> Iterator[CheckOutcome]:
+def _compiled_module(platform: Installation) -> Iterator[CheckOutcome]:
     if compiled.native is None:
         yield CheckOutcome("compiled module", NOTICE, compiled.MISSING_MESSAGE, compiled.BUILD_HINT)
 
@@ -137,7 +141,7 @@ def _installed_version(name: str) -> str | None:
         return None
 
 
-def _extras(platform: Platform) -> Iterator[CheckOutcome]:
+def _extras(platform: Installation) -> Iterator[CheckOutcome]:
     missing_extras = list(missing_client_errors(platform.settings))
     for error in missing_extras:
         yield CheckOutcome("extras", BROKEN, error.what, error.hint)
@@ -145,18 +149,18 @@ def _extras(platform: Platform) -> Iterator[CheckOutcome]:
         yield CheckOutcome("extras", OK, "all required client libraries are installed")
 
 
-def _home(platform: Platform) -> Iterator[CheckOutcome]:
+def _home(platform: Installation) -> Iterator[CheckOutcome]:
     root = platform.home.make()
     with tempfile.TemporaryFile(dir=root):
         yield CheckOutcome("home", OK, f"{root} is writable")
 
 
-def _disk(platform: Platform) -> Iterator[CheckOutcome]:
+def _disk(platform: Installation) -> Iterator[CheckOutcome]:
     hint = "Set TONDO_HOME to a folder on a larger disk, or run: tondo lake maintain"
     yield _check_free_space("disk", platform.home.root, MIN_FREE_BYTES, hint)
 
 
-def _shared_memory(platform: Platform) -> Iterator[CheckOutcome]:
+def _shared_memory(platform: Installation) -> Iterator[CheckOutcome]:
     path, required_bytes = SHARED_MEMORY, platform.settings.ray.object_store_bytes
     if path.exists() and platform.cluster() is None:  # a running cluster has allocated it already
         hint = f"Run: sudo mount -o remount,size={2 * required_bytes} {path}"
@@ -171,11 +175,11 @@ def _check_free_space(name: str, path: Path, required_bytes: int, hint: str) -> 
     return CheckOutcome(name, NOTICE, f"{message}, needs {required_bytes / 2**30:.1f} GiB", hint)
 
 
-def _settings(platform: Platform) -> Iterator[CheckOutcome]:
+def _settings(platform: Installation) -> Iterator[CheckOutcome]:
     yield CheckOutcome("settings", OK, "the settings file and TONDO_* variables are valid")
 
 
-def _ports(platform: Platform) -> Iterator[CheckOutcome]:
+def _ports(platform: Installation) -> Iterator[CheckOutcome]:
     if platform.cluster() is not None:
         yield CheckOutcome("ports", OK, "in use by this running installation")
         return
@@ -192,12 +196,12 @@ def _ports(platform: Platform) -> Iterator[CheckOutcome]:
             )
 
 
-def _certificates(platform: Platform) -> Iterator[CheckOutcome]:
+def _certificates(platform: Installation) -> Iterator[CheckOutcome]:
     for check in check_certificates(platform.settings.tls, platform.clock.now()):
         yield CheckOutcome(*check)
 
 
-def _bindings(platform: Platform) -> Iterator[CheckOutcome]:
+def _bindings(platform: Installation) -> Iterator[CheckOutcome]:
     settings = platform.settings
     if platform.cluster() is not None:  # otherwise `tondo up` will generate what is missing
         check_running_tls(settings)
@@ -206,13 +210,13 @@ def _bindings(platform: Platform) -> Iterator[CheckOutcome]:
         yield CheckOutcome("predictions", OK, f"on {settings.http.host}, {tls}")
 
 
-def _single_sign_on(platform: Platform) -> Iterator[CheckOutcome]:
+def _single_sign_on(platform: Installation) -> Iterator[CheckOutcome]:
     if issuer := platform.settings.sign_on.issuer:
         fetch_signing_keys(issuer)
         yield CheckOutcome("single sign on", OK, f"{issuer} is reachable")
 
 
-def _haproxy(platform: Platform) -> Iterator[CheckOutcome]:
+def _haproxy(platform: Installation) -> Iterator[CheckOutcome]:
     if binary := haproxy_binary():
         yield CheckOutcome("haproxy", OK, str(binary))
         return
@@ -231,7 +235,7 @@ def _online_store(platform: Platform) -> Iterator[CheckOutcome]:
     yield from _foreign_versions(platform)
 
 
-def _lost_data(platform: Platform, kind: str) -> Iterator[CheckOutcome]:
+def _lost_data(platform: OnlineStores, kind: str) -> Iterator[CheckOutcome]:
     """Reports the views that an eviction, flush or failover has left incomplete."""
     store = platform.online_backend(kind)
     keys = [b"%d" % number for number in range(1_000)]  # enough to reach every shard
@@ -259,7 +263,7 @@ def _placement(platform: Platform) -> Iterator[CheckOutcome]:
         yield CheckOutcome("placement", state, problem.message, problem.hint)
 
 
-def _probe_online_store(platform: Platform, kind: str) -> CheckOutcome:
+def _probe_online_store(platform: Installation, kind: str) -> CheckOutcome:
     probe_version = Version("doctor@0", 1, 0)
     with tempfile.TemporaryDirectory(dir=platform.home.root) as folder:
         store = ONLINE_STORES[kind].open(platform.settings.online, Path(folder), platform.clock)
@@ -269,7 +273,7 @@ def _probe_online_store(platform: Platform, kind: str) -> CheckOutcome:
     return CheckOutcome("online store", OK, f"writes to {backend}")
 
 
-def _shared_cache(platform: Platform) -> Iterator[CheckOutcome]:
+def _shared_cache(platform: OnlineStores) -> Iterator[CheckOutcome]:
     cache = platform.shared_cache()
     if cache is None:
         yield CheckOutcome("shared cache", OK, "not configured; each replica has its own cache")
@@ -297,7 +301,7 @@ def _has_head_state(url: str) -> bool:
     return (redis_url.hostname, redis_url.port or 6379) == (head_url.hostname, head_url.port)
 
 
-def _head(platform: Platform) -> Iterator[CheckOutcome]:
+def _head(platform: Installation) -> Iterator[CheckOutcome]:
     settings, cluster = platform.settings, platform.cluster()
     if single_node_settings(settings) or (
         cluster.is_managed if cluster else settings.http.is_local
@@ -312,7 +316,7 @@ def _head(platform: Platform) -> Iterator[CheckOutcome]:
         yield CheckOutcome("head", OK, "can be replaced: Ray keeps its state in Redis")
 
 
-def _data_centres(platform: Platform) -> Iterator[CheckOutcome]:
+def _data_centres(platform: OnlineStores) -> Iterator[CheckOutcome]:
     for name, views in _missed_writes(platform):
         if views:
             message = f"{name} was down and missed writes to {', '.join(views)}; reads are rerouted"
@@ -323,7 +327,7 @@ def _data_centres(platform: Platform) -> Iterator[CheckOutcome]:
             yield CheckOutcome("data centres", OK, f"{name} is up to date")
 
 
-def _missed_writes(platform: Platform) -> Iterator[tuple[str, list[str]]]:
+def _missed_writes(platform: OnlineStores) -> Iterator[tuple[str, list[str]]]:
     """Yields each data center of the online stores, and the views that are incomplete there."""
     settings = platform.settings.online
     for kind in settings.stores:
@@ -335,18 +339,18 @@ def _missed_writes(platform: Platform) -> Iterator[tuple[str, list[str]]]:
                 yield name, [view for view in view_ids if locate(view).store == kind]
 
 
-def _lake(platform: Platform) -> Iterator[CheckOutcome]:
+def _lake(platform: OfflineStores) -> Iterator[CheckOutcome]:
     sizes = platform.table_sizes() if platform.has_lake else {}
     text = f"{len(sizes)} tables, {sum(s.rows for s in sizes.values()):,} rows"
     yield CheckOutcome("lake", OK, text if platform.has_lake else "empty")
 
 
-def _writers(platform: Platform) -> Iterator[CheckOutcome]:
+def _writers(platform: Installation) -> Iterator[CheckOutcome]:
     for name, path in (("catalog", platform.home.catalog), ("gallery", platform.home.gallery)):
         yield CheckOutcome(f"{name} writer", OK, platform.database(path).lock_holder() or "none")
 
 
-def _alerts(platform: Platform) -> Iterator[CheckOutcome]:
+def _alerts(platform: Installation) -> Iterator[CheckOutcome]:
     if platform.cluster() is None:
         return
     alerts = AlertStore(platform.home.alerts).read(platform.clock.now())[0]
@@ -359,7 +363,7 @@ def _alerts(platform: Platform) -> Iterator[CheckOutcome]:
     yield CheckOutcome("alerts", NOTICE, problems[0] + suffix, "Run: tondo alerts list")
 
 
-def _keys(platform: Platform) -> Iterator[CheckOutcome]:
+def _keys(platform: MetadataStores) -> Iterator[CheckOutcome]:
     path = platform.home.operator_key
     if not path.exists():
         yield CheckOutcome("operator key", OK, "will be created by tondo up")
@@ -370,7 +374,7 @@ def _keys(platform: Platform) -> Iterator[CheckOutcome]:
         yield CheckOutcome("operator key", OK, "valid")
 
 
-def _code(platform: Platform) -> Iterator[CheckOutcome]:
+def _code(platform: MetadataStores) -> Iterator[CheckOutcome]:
     bundle_count, problems = verify_bundles(platform)
     for each in problems:
         yield CheckOutcome("code", BROKEN if each.is_current else NOTICE, each.message, each.hint)
@@ -378,12 +382,12 @@ def _code(platform: Platform) -> Iterator[CheckOutcome]:
         yield CheckOutcome("code", OK, f"all code bundles match their digests ({bundle_count:,})")
 
 
-def _secret_files(platform: Platform) -> Iterator[CheckOutcome]:
+def _secret_files(platform: Installation) -> Iterator[CheckOutcome]:
     for error in exposed_secrets(platform.settings):
         yield CheckOutcome("secrets", BROKEN, error.what, error.hint)
 
 
-def _ray_token(platform: Platform) -> Iterator[CheckOutcome]:
+def _ray_token(platform: Installation) -> Iterator[CheckOutcome]:
     mode = os.environ.get("RAY_AUTH_MODE", "token")
     if mode != "token":
         message = f"RAY_AUTH_MODE={mode}: anyone with access to Ray's port can run code here"

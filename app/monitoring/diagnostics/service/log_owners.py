@@ -8,7 +8,7 @@ from typing import Any
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.chains import chains_by_model_name
 from tondo.app.catalog.ownership import OwnershipHistory
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.features.durations import SECOND
 from tondo.serving.arms.split import strip_arm_suffix
 from tondo.serving.web.access import resource_from_path
@@ -17,7 +17,7 @@ from tondo.serving.web.access import resource_from_path
 class LogAccess:
     """Checks a caller's permission to read log entries written after ``since`` (UTC µs)."""
 
-    def __init__(self, platform: Platform, caller: Identity, since: int) -> None:
+    def __init__(self, platform: MetadataStores, caller: Identity, since: int) -> None:
         self._caller = caller
         self._history: OwnershipHistory | None = None
         self._chain_parts: dict[str, list[str]] = {}

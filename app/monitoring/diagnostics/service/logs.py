@@ -21,8 +21,9 @@ from tondo.features.durations import SECOND
 
 if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
-    from tondo.app.installation.compose import Platform
     from tondo.app.installation.home import Home
+    from tondo.app.installation.stores.definitions import MetadataAndLake
+    from tondo.app.installation.stores.offline import OfflineStores
     from tondo.app.monitoring.diagnostics.service.log_owners import LogAccess
     from tondo.features.system.clock import Clock
 
@@ -47,7 +48,7 @@ class NodeLogLine(LogLine):
     node: str
 
 
-def logs(platform: Platform, who: Identity, request: str, since: int) -> list[LogEntry]:
+def logs(platform: MetadataAndLake, who: Identity, request: str, since: int) -> list[LogEntry]:
     """Returns the log entries visible to the caller since a timestamp (UTC µs), oldest first.
 
     If ``request`` is set, returns only the log lines and predictions with that request id.
@@ -126,7 +127,7 @@ def _to_entry(line: NodeLogLine) -> LogEntry:
 
 
 def _prediction_entries(
-    platform: Platform, request_id: str, log_access: LogAccess
+    platform: OfflineStores, request_id: str, log_access: LogAccess
 ) -> Iterator[tuple[float, LogEntry]]:
     """Yields a timestamp and log entry for each prediction logged for a request."""
     # Imported lazily to keep the remote log-reading tasks lightweight.

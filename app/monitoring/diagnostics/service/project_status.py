@@ -11,8 +11,8 @@ from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.ownership import projects_by_subject
 from tondo.app.catalog.run_phases import job_id_for_run
 from tondo.app.errors import TondoError
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.ray_jobs import unfinished_jobs
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.monitoring.diagnostics.service.doctor import BROKEN, NOTICE, OK, CheckOutcome
 from tondo.app.monitoring.diagnostics.service.status import DOWN, JOB_SUBJECT_PREFIX, UP, StatusRow
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
@@ -22,7 +22,7 @@ _NOT_RUNNING_STATES = (DOWN, "not answering", "-", "0")
 
 
 def visible_rows(
-    platform: Platform, caller: Identity, rows: Sequence[StatusRow]
+    platform: MetadataStores, caller: Identity, rows: Sequence[StatusRow]
 ) -> list[StatusRow]:
     """Returns the status rows for the caller's projects and for shared components.
 
@@ -74,7 +74,7 @@ def _finding_state(row: StatusRow) -> str:
     return NOTICE if has_problem else OK
 
 
-def _subject_projects(platform: Platform, rows: Sequence[StatusRow]) -> Mapping[str, str]:
+def _subject_projects(platform: MetadataStores, rows: Sequence[StatusRow]) -> Mapping[str, str]:
     """Maps each resource that a status row can refer to (its subject) to the owning project."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list()]

@@ -17,6 +17,8 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.monitoring.alerts import AlertStore
 from tondo.app.monitoring.diagnostics.results.overview import DeploymentSlo, ModelTraffic
 from tondo.app.monitoring.quality import Freshness, SourceFreshness, check_freshness
@@ -86,7 +88,7 @@ class ModelServiceLevels(NamedTuple):
         }
 
 
-def measure_models(platform: Platform, project: str = "") -> list[ModelServiceLevels]:
+def measure_models(platform: MetadataStores, project: str = "") -> list[ModelServiceLevels]:
     """Returns service levels for all deployed models and chains, optionally in one project.
 
     Raises NotFound if the project does not exist.
@@ -113,7 +115,9 @@ def measure_models(platform: Platform, project: str = "") -> list[ModelServiceLe
     return levels
 
 
-def unhealthy_deployments(platform: Platform, deployments: Iterable[Resource]) -> dict[str, Health]:
+def unhealthy_deployments(
+    platform: MetadataStores, deployments: Iterable[Resource]
+) -> dict[str, Health]:
     """Returns the health of the unhealthy deployments, keyed by name."""
     with platform.catalog() as catalog:
         projects = project_specs(catalog.resources("Project"))
@@ -157,7 +161,7 @@ def _unserved_reasons(catalog: Catalog) -> dict[str, str]:
 class _LedgerSnapshot:
     """A snapshot of the SLO ledger, including downtime or monitoring gaps since its last entry."""
 
-    def __init__(self, platform: Platform) -> None:
+    def __init__(self, platform: Installation) -> None:
         self._now = now = platform.clock.now()
         ledger, is_running = SloLedger(platform.home.levels), platform.cluster() is not None
         self._get_counts = cache(partial(ledger.recent_counts, now=now))
@@ -204,7 +208,7 @@ class _LedgerSnapshot:
         )
 
 
-def _started_at(platform: Platform) -> int:
+def _started_at(platform: Installation) -> int:
     """Returns when the platform was last started or restarted (UTC µs)."""
     with suppress(FileNotFoundError):
         return platform.home.cluster.stat().st_mtime_ns // 1_000
@@ -288,7 +292,7 @@ class _FreshnessCache:
         return frozenset(self._lake.tables())
 
 
-def collect_traffic(platform: Platform) -> dict[str, ModelTraffic]:
+def collect_traffic(platform: Installation) -> dict[str, ModelTraffic]:
     """Returns each model's request counts since the replicas started; empty if they are down.
 
     ``latencies`` is a histogram keyed by bucket upper bound (µs).

@@ -21,6 +21,7 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import nodes_without_home
 from tondo.app.installation.services import Service, enabled_services, running_services
 from tondo.app.installation.settings import Settings
+from tondo.app.installation.stores.online import OnlineStores
 from tondo.app.monitoring.diagnostics.results.status import DRAINING_PREFIX, ProcessStatus
 from tondo.app.monitoring.diagnostics.service.next_step import views_to_materialize
 from tondo.app.serving.deployments import not_serving_reason
@@ -406,7 +407,7 @@ def _deployment_row(deployment: StoredResource) -> StatusRow:
 
 
 def _unmaterialized_view_rows(
-    platform: Platform, library: Library, stored_resources: tuple[StoredResource, ...]
+    platform: OnlineStores, library: Library, stored_resources: tuple[StoredResource, ...]
 ) -> list[StatusRow]:
     """Returns a row for each unmaterialized view that a deployed model depends on."""
     resources = [each.resource for each in stored_resources]

@@ -24,6 +24,8 @@ from tondo.app.catalog.served_models import label_delay
 from tondo.app.catalog.specs import DRIFT, MonitorSpec, RuleSpec
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs import TrainingQuotas
 from tondo.app.monitoring.quality.policy.retraining import (
     DriftEvidence,
@@ -195,7 +197,7 @@ def _join_names(names: Sequence[str]) -> str:
 
 
 def check_drift(
-    platform: Platform, monitor: str, window: DriftWindow, on_progress: ProgressCallback
+    platform: MetadataAndLake, monitor: str, window: DriftWindow, on_progress: ProgressCallback
 ) -> DriftResult:
     """Compares a window's features and scores with the monitored version's training data.
 
@@ -297,7 +299,7 @@ def check_drift(
 
 
 def _check_sources(
-    platform: Platform,
+    platform: MetadataAndLake,
     package: Package,
     spec: MonitorSpec,
     family: StoredResource | None,
@@ -510,7 +512,9 @@ def evaluate_rules(platform: Platform, result: DriftResult) -> dict[str, Retrain
     }
 
 
-def _refuse_without_rights(platform: Platform, rule: str, result: DriftResult) -> KeepModel | None:
+def _refuse_without_rights(
+    platform: MetadataStores, rule: str, result: DriftResult
+) -> KeepModel | None:
     try:
         with platform.catalog() as catalog:
             check_running_automation(catalog, catalog.get("Rule", rule).resource, result.monitor)
@@ -552,7 +556,11 @@ def run_start_times(stored_resources: Iterable[StoredResource], rule: str) -> li
 
 
 def _read_window(
-    platform: Platform, package: Package, version: int, spec: MonitorSpec, window: DriftWindow
+    platform: MetadataAndLake,
+    package: Package,
+    version: int,
+    spec: MonitorSpec,
+    window: DriftWindow,
 ) -> tuple[RowSample, str]:
     """Returns a sample of a window's served or labeled rows, and the timestamp column's name."""
     if spec.rows == "served":

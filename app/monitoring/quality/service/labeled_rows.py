@@ -12,7 +12,7 @@ from tondo.app.data.features import (
     create_join,
     join_in_small_tasks,
 )
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.models.runs import load_project_model, production_model_file
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.plan import ServicePlan
@@ -26,7 +26,7 @@ from tondo.training.canvas import CanvasModel
 
 
 def read_labeled_rows(
-    platform: Platform, family: str, plan: ServicePlan, window: tuple[int, int]
+    platform: MetadataAndLake, family: str, plan: ServicePlan, window: tuple[int, int]
 ) -> tuple[RowSample, str]:
     """Returns a sample of the spine in a window (UTC µs) with features, and its time column.
 
@@ -50,7 +50,7 @@ def read_labeled_rows(
 
 
 def _read_matured_rows(
-    platform: Platform, model: CanvasModel, plan: ServicePlan, window: tuple[int, int]
+    platform: MetadataAndLake, model: CanvasModel, plan: ServicePlan, window: tuple[int, int]
 ) -> RowSample:
     from tondo.training.candidates.queries import distinct_queries, query_inputs, query_model
     from tondo.training.rows.labeled_spine import read_labeled_spine, read_times

@@ -15,7 +15,8 @@ import pyarrow as pa
 
 from tondo.app.data.features import load_version_package, prediction_tables
 from tondo.app.errors import NotFound
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.monitoring.quality.results.quality import LiveQuality, VersionQuality
 from tondo.app.monitoring.quality.service.logged_outcomes import LoggedOutcomes, describe_outcomes
 from tondo.app.monitoring.quality.service.outcome_versions import (
@@ -67,7 +68,7 @@ class EvaluationPeriod:
 
 
 def live_quality(
-    platform: Platform,
+    platform: MetadataAndLake,
     family: str,
     period: EvaluationPeriod,
     within: int | None,
@@ -121,7 +122,7 @@ def live_quality(
 
 
 def read_prediction_logs(
-    platform: Platform, model: CanvasModel, period: EvaluationPeriod
+    platform: MetadataAndLake, model: CanvasModel, period: EvaluationPeriod
 ) -> list[pa.Table]:
     """Returns the predictions by log table. Versions with the same schema share a table."""
     lake, filters = platform.lake(), _log_filters(platform, model, period)
@@ -148,7 +149,7 @@ def _sample_log_table(
 
 
 def _log_filters(
-    platform: Platform, model: CanvasModel, period: EvaluationPeriod
+    platform: MetadataStores, model: CanvasModel, period: EvaluationPeriod
 ) -> list[Condition]:
     bounds = ((">=", period.start), ("<", period.end))
     filters = [Condition("at", op, time) for op, time in bounds if time is not None]
@@ -164,7 +165,7 @@ def _no_predictions_error(family: str) -> NotFound:
 
 
 def known_outcomes(
-    platform: Platform, model: CanvasModel, log: pa.Table, outcomes: LoggedOutcomes
+    platform: MetadataStores, model: CanvasModel, log: pa.Table, outcomes: LoggedOutcomes
 ) -> Iterator[tuple[Answer, Any, Outcomes]]:
     """Yields each version's output type, row indices and outcomes for the labeled log rows."""
     labels, has_label = outcomes.labels, outcomes.is_known
@@ -180,7 +181,7 @@ def known_outcomes(
             )
 
 
-def _output_type(platform: Platform, model: CanvasModel, version: int) -> Answer | None:
+def _output_type(platform: MetadataStores, model: CanvasModel, version: int) -> Answer | None:
     """Returns a version's output type, or None if it is incompatible with the model's labels."""
     with platform.gallery() as gallery:
         package = load_version_package(platform.artifacts(), gallery, (model.family, version))
@@ -190,7 +191,7 @@ def _output_type(platform: Platform, model: CanvasModel, version: int) -> Answer
     return Answer(model.answer_kind) if model.answer_kind in SCALAR_KINDS else None
 
 
-def _calibration_error(platform: Platform, family: str, version: int) -> float:
+def _calibration_error(platform: MetadataStores, family: str, version: int) -> float:
     """Returns a version's calibration error on its test set, or 1 if it is unknown."""
     with platform.gallery() as gallery:
         try:
@@ -201,7 +202,7 @@ def _calibration_error(platform: Platform, family: str, version: int) -> float:
 
 
 def _measure_versions(
-    platform: Platform,
+    platform: MetadataStores,
     model: CanvasModel,
     log: pa.Table,
     outcomes: LoggedOutcomes,

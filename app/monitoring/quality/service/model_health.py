@@ -9,8 +9,8 @@ from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.production import gate_block_reason
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.served_models import deployed_models, project_specs
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.monitoring.quality.policy.model_health import (
     DeploymentFacts,
     assess_deployment,
@@ -24,7 +24,7 @@ from tondo.features.offline.training_set import RECORD_FILE
 from tondo.training.gallery import ModelVersion
 
 
-def model_health(platform: Platform, family: str = "") -> list[ModelHealth]:
+def model_health(platform: MetadataStores, family: str = "") -> list[ModelHealth]:
     """Returns the findings for one family's champion or all champions, least healthy first.
 
     Raises NotFound for a family without versions.

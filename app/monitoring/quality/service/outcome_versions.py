@@ -7,7 +7,9 @@ import pyarrow as pa
 
 from tondo.app.data.features import load_version_plan
 from tondo.app.errors import NotFound
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs import SERVED_FEATURES_FILE
 from tondo.app.monitoring.quality.service.logged_outcomes import LoggedOutcomes, concat_outcomes
 from tondo.app.monitoring.quality.service.outcomes import join_outcomes, request_rows
@@ -17,13 +19,13 @@ from tondo.training.gallery import ModelVersion
 from tondo.training.gates.label_change import VersionLabel, describe_label_change
 
 
-def logged_services(platform: Platform, family: str, service: str) -> tuple[str, ...]:
+def logged_services(platform: MetadataStores, family: str, service: str) -> tuple[str, ...]:
     """Returns a family's current service and those of its versions, but not of their towers."""
     with platform.gallery() as gallery:
         return tuple(sorted({service, *(version.service for version in gallery.list(family))}))
 
 
-def label_mismatch(platform: Platform, model: CanvasModel, version: int) -> str:
+def label_mismatch(platform: MetadataStores, model: CanvasModel, version: int) -> str:
     """Explains that a version predicts another label than the model file defines, or returns ""."""
     definition = model.spine.label_text()
     with platform.gallery() as gallery:
@@ -35,19 +37,21 @@ def label_mismatch(platform: Platform, model: CanvasModel, version: int) -> str:
             return ""
         current_versions = [v for v in gallery.list(model.family) if v.target == definition]
     # A training on the new definition may show that the values are the same, as after a rename.
-    new = _label_of(platform, current_versions[0]) if current_versions else None
+    new = _label_of(platform.home, current_versions[0]) if current_versions else None
     return describe_label_change(
-        _label_of(platform, old), new or VersionLabel(definition, ""), platform.home.training_sets
+        _label_of(platform.home, old),
+        new or VersionLabel(definition, ""),
+        platform.home.training_sets,
     )
 
 
-def _label_of(platform: Platform, version: ModelVersion) -> VersionLabel:
-    served_rows = platform.home.training / version.lineage.run_id / SERVED_FEATURES_FILE
+def _label_of(home: Home, version: ModelVersion) -> VersionLabel:
+    served_rows = home.training / version.lineage.run_id / SERVED_FEATURES_FILE
     return VersionLabel(version.target, version.lineage.training_set, served_rows)
 
 
 def log_outcomes(
-    platform: Platform,
+    platform: MetadataAndLake,
     model: CanvasModel,
     plan: ServicePlan,
     log: pa.Table,

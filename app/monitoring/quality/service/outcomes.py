@@ -13,8 +13,9 @@ import pyarrow.compute as pc
 
 from tondo.app.data.features import check_derived_table, create_join, request_ids, spine_from_log
 from tondo.app.errors import BadInput
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.erasable_folders import erasable_folder
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.models.runs import load_project_model, production_model_file
 from tondo.app.monitoring.quality.service.logged_outcomes import (
     LoggedOutcomes,
@@ -55,7 +56,7 @@ _LABEL_TIME = "__label_time"
 _HASH_RANGE = 1 << 31
 
 
-def load_live_model(platform: Platform, family: str) -> CanvasModel:
+def load_live_model(platform: MetadataAndLake, family: str) -> CanvasModel:
     """Runs a family's model file, and returns the model with the applied sources."""
     return load_project_model(platform, production_model_file(platform, family))
 
@@ -82,7 +83,7 @@ def resolve_within(model: CanvasModel, within: int | None) -> int:
 
 
 def join_outcomes(
-    platform: Platform,
+    platform: MetadataAndLake,
     model: CanvasModel,
     plan: ServicePlan,
     requests: Iterable[pa.Table],
@@ -142,7 +143,7 @@ def _prefer_row(matches: pa.Table, label_inputs: Iterable[str]) -> pa.Table:
 
 
 def _label_windows(
-    platform: Platform,
+    platform: OfflineStores,
     label: Label,
     batches: RequestBatches,
     now: int,

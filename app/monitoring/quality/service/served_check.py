@@ -27,6 +27,8 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_json_atomically
 from tondo.app.installation.pending_erasures import read_pending
+from tondo.app.installation.stores.metadata import MetadataStores
+from tondo.app.installation.stores.online import OnlineStores
 from tondo.app.monitoring.quality.results.served import (
     ConsistencyCheck,
     PredictionRecord,
@@ -117,7 +119,7 @@ def check_consistency(
 
 
 def _rows_by_plan(
-    platform: Platform, lake: MaintainedLake, plan: ServicePlan
+    platform: MetadataStores, lake: MaintainedLake, plan: ServicePlan
 ) -> Iterator[tuple[ServicePlan, LoggedRows]]:
     """Groups logged rows by feature plan. Versions without a package use the current plan."""
     plans = {(plan.fingerprint, plan.grid): (plan, set[FamilyVersion]())}
@@ -135,7 +137,7 @@ def _rows_by_plan(
 
 
 def _compare_with_offline(
-    platform: Platform, lake: MaintainedLake, plan: ServicePlan, log_rows: LoggedRows
+    platform: OnlineStores, lake: MaintainedLake, plan: ServicePlan, log_rows: LoggedRows
 ) -> consistency.ConsistencyReport:
     snapshots = resolve_snapshots(plan, lake)
     sources = {
@@ -154,7 +156,7 @@ def _compare_with_offline(
 
 
 def _comparable_rows(
-    platform: Platform, lake: Lake, plan: ServicePlan, rows: LoggedRows
+    platform: OnlineStores, lake: Lake, plan: ServicePlan, rows: LoggedRows
 ) -> LoggedRows:
     views = read_pending(platform.home).stale_views
     stale = [version for view in views if not view.is_outage_snapshot for version in view.versions]
@@ -165,7 +167,7 @@ def _comparable_rows(
 
 
 def _with_backfills(
-    platform: Platform, lake: Lake, plan: ServicePlan, rows: LoggedRows
+    platform: OnlineStores, lake: Lake, plan: ServicePlan, rows: LoggedRows
 ) -> LoggedRows:
     try:
         return with_backfills(plan, lake, platform.online(), rows)

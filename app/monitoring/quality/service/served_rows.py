@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from tondo.app.data.features import NON_SHADOW_FILTER, prediction_tables, sample_log, spine_from_log
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.cluster import connect
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.monitoring.quality.service.input_ledger import InputHistograms, InputLedger
 from tondo.features.durations import MINUTE
 from tondo.features.offline.lake import Condition
@@ -67,7 +67,7 @@ def sample_predictions(
     return sample_log(lake, tables, columns, filters) if tables else None
 
 
-def collect_input_histograms(platform: Platform) -> None:
+def collect_input_histograms(platform: Installation) -> None:
     """Collects the replicas' input histograms and stores them in the ledger.
 
     Raises Unavailable if any replica did not respond, after saving the other counts.
@@ -87,7 +87,7 @@ def collect_input_histograms(platform: Platform) -> None:
 
 
 def input_histograms(
-    platform: Platform, digest: str, window: tuple[int, int]
+    platform: Installation, digest: str, window: tuple[int, int]
 ) -> tuple[InputHistograms | None, str]:
     """Returns a model's histograms for a window (UTC µs), plus any missing-data warning.
 

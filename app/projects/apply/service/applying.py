@@ -27,6 +27,9 @@ from tondo.app.control.warnings.units import UnitChecker
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.installation.table_owners import check_new_tables
 from tondo.app.projects.apply.results import ProjectDiff
 from tondo.app.projects.apply.service.derived_tables import check_derived_tables
@@ -187,7 +190,7 @@ def _plan_change(
     return PlannedChange(platform, commands, arguments, resources, change_set)
 
 
-def _has_hidden_projects(platform: Platform) -> bool:
+def _has_hidden_projects(platform: Installation) -> bool:
     """Checks whether the caller's access is limited to certain projects."""
     return not Visibility(platform.identity, ()).is_complete
 
@@ -201,7 +204,7 @@ def _with_consequences(
 
 
 def _with_local_warnings(
-    platform: Platform, resources: Sequence[Resource], change_set: ChangeSet
+    platform: MetadataAndLake, resources: Sequence[Resource], change_set: ChangeSet
 ) -> ChangeSet:
     """Adds warnings that the control plane cannot compute: unknown names and missing history."""
     warnings = [
@@ -216,7 +219,7 @@ def _with_local_warnings(
 
 
 def _inferred_schema_warnings(
-    platform: Platform, resources: Sequence[Resource], change_set: ChangeSet
+    platform: OfflineStores, resources: Sequence[Resource], change_set: ChangeSet
 ) -> Iterator[Finding]:
     """Yields unit findings for views whose source schema is inferred from a table."""
     changed = {(c["kind"], c["name"]) for c in change_set["changes"] if c["before"] != c["after"]}
@@ -279,7 +282,9 @@ def _plan_locally(
     return _with_local_warnings(platform, resources, data), current_resources
 
 
-def preview_library(platform: Platform, path: Path, *, with_dependencies: bool = False) -> Library:
+def preview_library(
+    platform: MetadataAndLake, path: Path, *, with_dependencies: bool = False
+) -> Library:
     """Loads a project's definitions with the names and schemas they would have once applied.
 
     ``with_dependencies`` adds the applied definitions that they name, such as another project's

@@ -10,7 +10,8 @@ from pathlib import Path
 from tondo.app.catalog.definitions import sort_definitions
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict, NotFound
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.projects.apply.service.loading.source_lines import locate_definition_errors
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
@@ -21,7 +22,7 @@ from tondo.features.values.naming import declared_table
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 
 
-def check_derived_tables(platform: Platform, resources: Sequence[Resource]) -> None:
+def check_derived_tables(platform: MetadataAndLake, resources: Sequence[Resource]) -> None:
     """Raises DefinitionError for an invalid query, or columns that do not fit a table or view.
 
     Queries are bound in a child process, so check the caller's permission to send code first.
@@ -61,11 +62,11 @@ def check_derived_tables(platform: Platform, resources: Sequence[Resource]) -> N
                 library.with_schemas(schemas)
 
 
-def _is_outdated(platform: Platform, source: Source) -> bool:
+def _is_outdated(platform: OfflineStores, source: Source) -> bool:
     return source.derived is not None and not platform.has_current_rows(source)
 
 
-def _check_takeover(platform: Platform, source: Source) -> None:
+def _check_takeover(platform: OfflineStores, source: Source) -> None:
     """Keeps loaded and derived rows out of each other's tables."""
     lake = platform.lake()
     was_derived = read_state(lake, source.table) is not None
@@ -81,7 +82,7 @@ def _check_takeover(platform: Platform, source: Source) -> None:
         )
 
 
-def _check_stored_rows(platform: Platform, source: Source) -> None:
+def _check_stored_rows(platform: OfflineStores, source: Source) -> None:
     """Raises the Conflict that a run would, if the stored rows cannot be replaced."""
     from tondo.features.derived import planning, scope
     from tondo.features.offline.lake import source_table_spec
@@ -97,7 +98,7 @@ def _check_stored_rows(platform: Platform, source: Source) -> None:
     scope.limit_to_retention(lake, source, state, None, horizon, platform.clock.now())
 
 
-def _infer_schema(platform: Platform, source: Source) -> dict[str, DType] | None:
+def _infer_schema(platform: OfflineStores, source: Source) -> dict[str, DType] | None:
     from tondo.features.derived.refresh import infer_schema
     from tondo.features.derived.sql import check_query
     from tondo.features.offline.memory import MemoryLake

@@ -10,6 +10,8 @@ from shlex import quote
 
 from tondo.app.errors import Conflict, DefinitionError
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.offline import OfflineStores
+from tondo.app.installation.stores.online import OnlineStores
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.views import FeatureView
 from tondo.features.online.view_ids import view_id
@@ -42,7 +44,7 @@ def is_online_for_model(platform: Platform, view: FeatureView) -> bool:
 
 
 def _find_other_order(
-    platform: Platform, view: FeatureView, history: Sequence[FeatureView]
+    platform: OfflineStores, view: FeatureView, history: Sequence[FeatureView]
 ) -> FeatureView | None:
     """Returns the latest definition in ``history`` with this view's id, if its order differs."""
     order = list(view.aggregations)
@@ -56,7 +58,7 @@ def _find_other_order(
     return None
 
 
-def _with_schema(platform: Platform, view: FeatureView) -> FeatureView:
+def _with_schema(platform: OfflineStores, view: FeatureView) -> FeatureView:
     library = Library()
     library.add(view)
     try:
@@ -65,7 +67,7 @@ def _with_schema(platform: Platform, view: FeatureView) -> FeatureView:
         return view
 
 
-def _upgrade_commands(platform: Platform, view: FeatureView) -> str:
+def _upgrade_commands(platform: OnlineStores, view: FeatureView) -> str:
     """Returns the commands that replace all served versions without a layout, if there are any."""
     from tondo.features.online.materialize import RETAINED_VERSIONS
     from tondo.features.online.reads.outage import MAX_SNAPSHOT_AGE

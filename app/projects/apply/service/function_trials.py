@@ -21,7 +21,7 @@ import pyarrow as pa
 from tondo.app.access.roles import Identity
 from tondo.app.catalog.definitions import extract_definitions
 from tondo.app.catalog.resources import Resource
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.projects.apply.service.permissions import check_source_readable
 from tondo.app.projects.user_code import functions_read_in_order
 from tondo.features.definitions.library import Library
@@ -54,7 +54,7 @@ _MARKER_LIFETIME_S = 7 * 86_400
 
 
 def try_resources(
-    platform: Platform, caller: Identity, resources: Sequence[Resource]
+    platform: MetadataAndLake, caller: Identity, resources: Sequence[Resource]
 ) -> list[Finding]:
     """Returns warnings about functions. Raises DefinitionError if a new function is refused.
 
@@ -71,7 +71,7 @@ def try_resources(
 
 
 def try_drafts(
-    platform: Platform,
+    platform: MetadataAndLake,
     caller: Identity,
     library: Library,
     drafts: Sequence[Any],
@@ -98,7 +98,7 @@ class _Trials:
 
     def __init__(
         self,
-        platform: Platform,
+        platform: MetadataAndLake,
         caller: Identity,
         definitions: Iterable[Any],
         context: Iterable[Any],
@@ -208,7 +208,7 @@ def _prune_markers(folder: Path) -> None:
             marker.unlink()
 
 
-def _is_readable(platform: Platform, caller: Identity, source: Source) -> bool:
+def _is_readable(platform: MetadataAndLake, caller: Identity, source: Source) -> bool:
     try:
         check_source_readable(platform, caller, source)
     except Forbidden:

@@ -20,7 +20,9 @@ from tondo.app.catalog.specs import parse_version_reference
 from tondo.app.catalog.view_versions import versions_in_use
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.errors import NotFound
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
@@ -30,7 +32,7 @@ from tondo.features.findings.results import with_findings
 
 
 def with_history_notes(
-    platform: Platform, resources: Sequence[Resource], change_set: ChangeSet
+    platform: MetadataAndLake, resources: Sequence[Resource], change_set: ChangeSet
 ) -> ChangeSet:
     """Adds notes to a plan for views that read empty columns or contradictory facts.
 
@@ -64,7 +66,7 @@ def with_history_notes(
 
 
 def _frozen_warnings(
-    platform: Platform, resources: Sequence[Resource], changes: Sequence[ResourceChange]
+    platform: MetadataAndLake, resources: Sequence[Resource], changes: Sequence[ResourceChange]
 ) -> Iterator[Finding]:
     """Finds the model versions in use whose features the change would stop updating."""
     if not any(
@@ -105,7 +107,9 @@ def _frozen_warnings(
                 )
 
 
-def _held_version_warnings(platform: Platform, resources: Sequence[Resource]) -> Iterator[Finding]:
+def _held_version_warnings(
+    platform: MetadataStores, resources: Sequence[Resource]
+) -> Iterator[Finding]:
     deployments = [each for each in resources if each.kind == "Deployment"]
     if not deployments:
         return
@@ -140,7 +144,7 @@ def _held_version_warnings(platform: Platform, resources: Sequence[Resource]) ->
                     )
 
 
-def _new_column_notes(platform: Platform, resource: Resource | None) -> Iterator[str]:
+def _new_column_notes(platform: OfflineStores, resource: Resource | None) -> Iterator[str]:
     """Reports new source columns missing from existing rows, as models may read them directly."""
     source = resource and resource.definition
     if isinstance(source, Source) and source.schema and source.table in platform.tables():
@@ -154,7 +158,7 @@ def _new_column_notes(platform: Platform, resource: Resource | None) -> Iterator
             )
 
 
-def _view_notes(platform: Platform, view: FeatureView) -> Iterator[Finding]:
+def _view_notes(platform: OfflineStores, view: FeatureView) -> Iterator[Finding]:
     # Imported lazily so that plans without tables don't load the Parquet libraries.
     from tondo.features.offline.checks.column_history import missing_history_remarks
     from tondo.features.offline.checks.load_review import added_rows_reader, review_facts

@@ -11,7 +11,7 @@ from tondo.app.catalog.changes import MEANING
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.results import ChangeSet
 from tondo.app.catalog.visibility import Visibility
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.projects.apply.results import ProjectDiff
 from tondo.features.findings import Finding
 from tondo.features.findings.results import read_findings, set_findings
@@ -20,7 +20,7 @@ Changes = TypeVar("Changes", ChangeSet, ProjectDiff)
 
 
 def leftover_warnings(
-    platform: Platform, resources: Sequence[Resource], exclude: Collection[str]
+    platform: MetadataStores, resources: Sequence[Resource], exclude: Collection[str]
 ) -> Iterator[Finding]:
     """Yields a warning per file with removed resources, skipping the projects in ``exclude``."""
     files = {_file_id(r): r.origin for r in resources if r.origin and r.project not in exclude}

@@ -13,8 +13,9 @@ from tondo.app.catalog.namespaces import GLOBAL_KINDS
 from tondo.app.catalog.reads import input_addresses, is_under_any_root
 from tondo.app.catalog.resources import Resource, read_document, resource_from_definition
 from tondo.app.catalog.store import Catalog
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import Settings
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.operations.change_permissions import ChangePermissions, required_role_for_kind
 from tondo.app.operations.permissions import require_role
 from tondo.app.operations.project_lookup import resource_project
@@ -25,7 +26,7 @@ from tondo.serving.errors import Forbidden
 
 
 def resolve_resources(
-    platform: Platform, caller: Identity, documents: Sequence[Any]
+    platform: MetadataAndLake, caller: Identity, documents: Sequence[Any]
 ) -> list[Resource]:
     """Parses resources, resolves their names, and checks access to their inputs and code.
 
@@ -74,7 +75,7 @@ def resolve_resources(
     return resolved_resources
 
 
-def check_source_readable(platform: Platform, caller: Identity, source: Source) -> None:
+def check_source_readable(platform: MetadataAndLake, caller: Identity, source: Source) -> None:
     """Raises Forbidden unless the caller may read the table of a source that is not applied."""
     if caller.may(Role.OPERATOR, ALL_PROJECTS):
         return
@@ -99,7 +100,7 @@ def _parse_document(document: Any, index: int) -> Resource:
     return replace(resource, project=resource_project(resource, {}), origin="")
 
 
-def _former_resources(platform: Platform, caller: Identity) -> list[Resource]:
+def _former_resources(platform: MetadataStores, caller: Identity) -> list[Resource]:
     """Returns deleted and replaced resources, whose names stay reserved for their projects."""
     if caller.may(Role.OWNER, ALL_PROJECTS):
         return []
@@ -127,7 +128,7 @@ def _resources_by_address(catalog: Catalog) -> dict[str, Resource]:
     return {stored.resource.address: stored.resource for stored in catalog.list()}
 
 
-def authorize_change(platform: Platform, caller: Identity, change: PlannedChange) -> None:
+def authorize_change(platform: MetadataAndLake, caller: Identity, change: PlannedChange) -> None:
     """Raises Forbidden unless the caller has permission to make every change in the plan."""
     if caller.may(Role.OPERATOR, ALL_PROJECTS):
         return

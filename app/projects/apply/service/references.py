@@ -10,14 +10,16 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.selecting import is_glob_pattern
 from tondo.app.catalog.version_facts import referenced_metrics
 from tondo.app.errors import BadInput
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.projects.apply.service.loading.source_lines import location_prefix
 from tondo.features.findings import Finding
 from tondo.features.values.naming import did_you_mean
 from tondo.training.gallery import Gallery, Search
 
 
-def unknown_reference_warnings(platform: Platform, resources: Sequence[Resource]) -> list[Finding]:
+def unknown_reference_warnings(
+    platform: MetadataStores, resources: Sequence[Resource]
+) -> list[Finding]:
     """Returns a warning for each reference to a missing family, view, monitor or metric.
 
     These are not errors: a model can be trained or imported after its deployment is applied.

@@ -6,13 +6,13 @@ from collections.abc import Iterable
 
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 
 _TEAM_FIELDS = ("owner", "members")
 _KINDS_WITH_DATA = ("ModelFamily", "Source")
 
 
-def check_reused_names(platform: Platform, resources: Iterable[Resource]) -> None:
+def check_reused_names(platform: MetadataStores, resources: Iterable[Resource]) -> None:
     """Raises Conflict if a new project has the name of a deleted one, but not its team."""
     for project in (each for each in resources if each.kind == "Project"):
         with platform.catalog() as catalog:

@@ -26,7 +26,7 @@ from tondo.app.catalog.version_facts import (
 )
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.errors import BadInput, DefinitionError
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.projects.apply.service.loading.chain_conditions import check_chain
 from tondo.app.projects.apply.service.loading.source_lines import location_prefix
 from tondo.features.definitions.sources import Source
@@ -42,7 +42,9 @@ _FRAMEWORKS = ("xgboost", "lightgbm", "torch", "text", "language", "onnx", "pyth
 _STANDARD_METRICS = sorted({metric for kind in OUTPUT_KINDS.values() for metric in kind.metrics})
 
 
-def unmatched_name_warnings(platform: Platform, resources: Sequence[Resource]) -> list[Finding]:
+def unmatched_name_warnings(
+    platform: MetadataAndLake, resources: Sequence[Resource]
+) -> list[Finding]:
     """Returns a warning, with its location, for each name that matches nothing.
 
     These are not errors, since the target may be added later. Raises DefinitionError for impossible

@@ -19,6 +19,7 @@ from tondo.app.catalog.visibility import Visibility
 from tondo.app.errors import BadInput
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, record_change
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.operations.code_permission import authorize_code_upload
 from tondo.app.projects.user_code.service.references import (
     QUERY,
@@ -38,7 +39,7 @@ KINDS_WITH_CODE = (*DEFINITIONS, "ModelFamily")
 
 
 def check_resource_code(
-    platform: Platform, caller: Identity, resources: Sequence[Resource]
+    platform: MetadataStores, caller: Identity, resources: Sequence[Resource]
 ) -> None:
     """Raises Forbidden if the caller may not add the features' code, or BadInput if it is missing.
 
@@ -60,7 +61,7 @@ def check_resource_code(
         store_bundles(platform, digests & access.applied_digests)
 
 
-def check_draft_code(platform: Platform, caller: Identity, drafts: Any) -> None:
+def check_draft_code(platform: MetadataStores, caller: Identity, drafts: Any) -> None:
     """Like ``check_resource_code``, for serialized definitions that belong to no project."""
     access = CodeAccess(platform, caller)
     references = find_code(drafts, access.is_applied_definition)
@@ -88,7 +89,7 @@ def summarize_code(references: Iterable[CodeReference]) -> str:
 class CodeAccess:
     """A caller's rights to code. The catalog is read only if there is code to check."""
 
-    def __init__(self, platform: Platform, caller: Identity) -> None:
+    def __init__(self, platform: MetadataStores, caller: Identity) -> None:
         self._platform, self._caller = platform, caller
         self._available_digests: set[str] = set()
 

@@ -15,6 +15,7 @@ from tondo.app.catalog.results import ChangeSet, ResourceChange, ResourceDiff
 from tondo.app.errors import DamagedData
 from tondo.app.installation.audit_log.record import try_record_change
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.projects.user_code.service.access import KINDS_WITH_CODE, summarize_code
 from tondo.app.projects.user_code.service.references import (
     FUNCTION,
@@ -57,7 +58,7 @@ def applying_code(platform: Platform, resources: Sequence[Resource]) -> Iterator
 
 
 def with_code_notes(
-    platform: Platform, resources: Sequence[Resource], change_set: ChangeSet
+    platform: MetadataStores, resources: Sequence[Resource], change_set: ChangeSet
 ) -> ChangeSet:
     """Adds a line to a plan for each change to code, files or requirements."""
     code_changes = _code_changes(platform, resources)
@@ -71,7 +72,7 @@ def with_code_notes(
 
 
 def with_code_diffs(
-    platform: Platform, resources: Sequence[Resource], diffs: Sequence[ResourceDiff]
+    platform: MetadataStores, resources: Sequence[Resource], diffs: Sequence[ResourceDiff]
 ) -> list[ResourceDiff]:
     """Adds the changes to functions, with a unified diff of their source."""
     code_changes = _code_changes(platform, resources)
@@ -90,7 +91,7 @@ def with_code_diffs(
 
 
 def _code_changes(
-    platform: Platform, resources: Sequence[Resource]
+    platform: MetadataStores, resources: Sequence[Resource]
 ) -> dict[tuple[str, str], list[_CodeChange]]:
     code = {(r.kind, r.name): references for r in resources if (references := resource_code(r))}
     if not code:
@@ -114,7 +115,7 @@ def _pair(old: Sequence[CodeReference], new: Sequence[CodeReference]) -> Iterato
             yield _CodeChange(previous, reference)
 
 
-def _summary(platform: Platform, change: _CodeChange) -> Iterator[str]:
+def _summary(platform: MetadataStores, change: _CodeChange) -> Iterator[str]:
     label = change.new.label
     if change.new.kind == MODEL:  # the plan lists the changes to its definition
         return
@@ -167,7 +168,7 @@ def _file_changes(old: Mapping[str, str], new: Mapping[str, str]) -> Iterator[st
             yield f"files {action}: {', '.join(sorted(names)[:_MAX_FILE_NAMES])}{suffix}"
 
 
-def _source_diff(platform: Platform, change: _CodeChange) -> Iterator[str]:
+def _source_diff(platform: MetadataStores, change: _CodeChange) -> Iterator[str]:
     if change.old is not None and change.old.key == change.new.key:
         return
     bundles = _read_bundle(platform, change.old), _read_bundle(platform, change.new)
@@ -187,7 +188,7 @@ def _source_diff(platform: Platform, change: _CodeChange) -> Iterator[str]:
 
 
 def _read_bundle(
-    platform: Platform, reference: CodeReference | None
+    platform: MetadataStores, reference: CodeReference | None
 ) -> Bundle | BundleListing | None:
     if reference is None:
         return None

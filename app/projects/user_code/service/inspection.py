@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import DamagedData, Usage
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.operations.permissions import require_role
 from tondo.app.projects.user_code.results import StoredCode
 from tondo.app.projects.user_code.service.access import KINDS_WITH_CODE
@@ -35,7 +35,7 @@ class BundleProblem:
 
 
 def describe_code(
-    platform: Platform, caller: Identity, description: Mapping[str, Any]
+    platform: MetadataStores, caller: Identity, description: Mapping[str, Any]
 ) -> list[StoredCode]:
     """Returns the code of a described view, feature or source. Raises Usage for anything else."""
     kinds = ("FeatureView", "RequestView") if "view" in description else ("Source",)
@@ -53,7 +53,9 @@ def describe_code(
     return [_stored_code(platform, resource, reference) for reference in references]
 
 
-def _stored_code(platform: Platform, resource: Resource, reference: CodeReference) -> StoredCode:
+def _stored_code(
+    platform: MetadataStores, resource: Resource, reference: CodeReference
+) -> StoredCode:
     digest, node = reference.digest, reference.node
     if reference.kind == QUERY:
         query = {"query.sql": node["sql"]}
@@ -71,7 +73,7 @@ def _stored_code(platform: Platform, resource: Resource, reference: CodeReferenc
     }
 
 
-def verify_bundles(platform: Platform) -> tuple[int, list[BundleProblem]]:
+def verify_bundles(platform: MetadataStores) -> tuple[int, list[BundleProblem]]:
     """Reads every stored or applied bundle, and returns their number and their problems."""
     with platform.catalog() as catalog:
         current_labels = dict(_bundle_labels(catalog.resources(*KINDS_WITH_CODE)))

@@ -18,7 +18,7 @@ from tondo.app.access.roles import Identity
 from tondo.app.catalog.model_differences import format_definition_changes
 from tondo.app.catalog.resources import API_VERSION, Resource
 from tondo.app.errors import DamagedData, NotFound
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.operations.code_permission import authorize_code_upload
 from tondo.app.projects.user_code.service.access import CodeAccess
 from tondo.app.projects.user_code.service.references import resource_code
@@ -31,7 +31,7 @@ from tondo.training.provenance import Checkout, save_checkout, saved_checkout
 
 
 def resolve_model_code(
-    platform: Platform, caller: Identity, family: Resource, applied: Resource | None
+    platform: MetadataStores, caller: Identity, family: Resource, applied: Resource | None
 ) -> Resource:
     """Returns a requested family with the code and the origin that it would be stored with.
 
@@ -57,7 +57,7 @@ def resolve_model_code(
     return replace(family, spec=spec, origin=origin)
 
 
-def _can_keep_code(platform: Platform, family: Resource, applied: Resource) -> bool:
+def _can_keep_code(platform: MetadataStores, family: Resource, applied: Resource) -> bool:
     if (family.project, family.spec["service"]) != (applied.project, applied.spec["service"]):
         return False
     digest = applied.spec["code"]["digest"]
@@ -68,7 +68,9 @@ def _can_keep_code(platform: Platform, family: Resource, applied: Resource) -> b
     return True
 
 
-def check_model_code(platform: Platform, caller: Identity, resources: Sequence[Resource]) -> None:
+def check_model_code(
+    platform: MetadataStores, caller: Identity, resources: Sequence[Resource]
+) -> None:
     """Raises Forbidden if the caller may not add the models' code, or BadInput if it is missing.
 
     Only an apply needs this. A plan runs no model's code, so every reviewer can see one.
@@ -81,7 +83,7 @@ def check_model_code(platform: Platform, caller: Identity, resources: Sequence[R
         access.require_bundles(family.address, resource_code(family))
 
 
-def stored_model_file(platform: Platform, code: Mapping[str, Any], project: str) -> Path:
+def stored_model_file(platform: MetadataStores, code: Mapping[str, Any], project: str) -> Path:
     """Returns the model file in a read-only project that has the stored ``code`` of a family.
 
     Raises NotFound, DamagedData or Unavailable.

@@ -41,7 +41,7 @@ def receive_bundle(
         listing = parse_listing(digest, orjson.dumps(data))
         check_requirements(listing.manifest["requirements"])
         open_file = _open_upload(listing, upload, checksums) if upload else store.open_file
-        with lock_code_store(platform):
+        with lock_code_store(platform.home):
             required_files = _required_files(store, access, listing)
             if not set(required_files) <= set(checksums if upload else ()):
                 return required_files

@@ -12,7 +12,8 @@ import pyarrow.parquet as pq
 from tondo.app.access.roles import Identity
 from tondo.app.data.features import get_visible_training_set, load_version_plans
 from tondo.app.errors import NotFound
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.serving.deployments.results import ExampleRequest
 from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.findings import Finding
@@ -27,7 +28,7 @@ def predict_command(model: str, request: ExampleRequest) -> str:
 
 
 def build_example_request(
-    platform: Platform, caller: Identity, version: ModelVersion, part: str
+    platform: MetadataAndLake, caller: Identity, version: ModelVersion, part: str
 ) -> ExampleRequest:
     """Builds a JSON request from the keys and fields of the first training row.
 
@@ -67,7 +68,7 @@ def build_example_request(
     return payload
 
 
-def optional_field_remarks(platform: Platform, version: ModelVersion) -> list[Finding]:
+def optional_field_remarks(platform: MetadataStores, version: ModelVersion) -> list[Finding]:
     """Mentions the event id. The example omits it, because a training row's id already counts."""
     with platform.gallery() as gallery:
         plans = load_version_plans(platform.artifacts(), gallery, (version.family, version.version))

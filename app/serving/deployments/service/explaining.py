@@ -10,7 +10,7 @@ import pyarrow as pa
 
 from tondo.app.data.features import VersionFilter, find_logged_row
 from tondo.app.errors import BadInput, DamagedData
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.serving.deployments.results import PredictionExplanation
 from tondo.app.times import format_time
 from tondo.features.values.naming import did_you_mean
@@ -23,7 +23,7 @@ _SCORE_TOLERANCE = 1e-4
 
 
 def explain(
-    platform: Platform, request: str, part: str = "", is_visible: VersionFilter | None = None
+    platform: MetadataAndLake, request: str, part: str = "", is_visible: VersionFilter | None = None
 ) -> PredictionExplanation:
     """Returns each feature's contribution to a logged prediction.
 

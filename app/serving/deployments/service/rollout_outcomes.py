@@ -13,9 +13,10 @@ from tondo.app.catalog.deployment_status import progress_from_status
 from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
 from tondo.app.data.features import request_ids
 from tondo.app.errors import BadInput, Conflict, NotFound
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_json_atomically
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.monitoring.quality import (
     EvaluationPeriod,
     LoggedOutcomes,
@@ -59,7 +60,7 @@ class PredictionErrors:
         return np.bincount(codes, self.errors) / counts
 
 
-def compare_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
+def compare_outcomes(platform: MetadataAndLake, name: str) -> RolloutOutcomes:
     """Compares the new and current versions on predictions with a known outcome.
 
     In the result, ``worse`` is the reason to roll back, if any, and ``lacks`` explains why nothing
@@ -94,7 +95,7 @@ def latest_comparison(home: Home, name: str, started_at: int) -> RolloutOutcomes
 
 
 def _compare_versions(
-    platform: Platform, spec: DeploymentSpec, versions: tuple[int, int], since: int
+    platform: MetadataAndLake, spec: DeploymentSpec, versions: tuple[int, int], since: int
 ) -> RolloutOutcomes:
     """Compares the new and the current version on predictions from ``since`` (UTC µs) onward."""
     model = load_live_model(platform, spec.family)
@@ -137,7 +138,7 @@ def _compare_versions(
 
 
 def _version_errors(
-    platform: Platform,
+    platform: MetadataStores,
     model: CanvasModel,
     logs: list[tuple[pa.Table, LoggedOutcomes]],
     version: int,

@@ -9,9 +9,10 @@ from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
 from tondo.app.control.client import control
 from tondo.app.control.rollbacks import read_undo_options
 from tondo.app.errors import BadInput, Conflict
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.records import clear_record
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.serving.deployments.policy.label_delays import describe_short_stages
 from tondo.app.serving.deployments.policy.rollout import build_stages
 from tondo.app.serving.deployments.policy.undo import Rollback, decide_undo, undo_result
@@ -31,7 +32,7 @@ from tondo.features.durations import duration
 UNDO = "undo"
 
 
-def get_rollout_status(platform: Platform, name: str) -> RolloutStatus:
+def get_rollout_status(platform: MetadataStores, name: str) -> RolloutStatus:
     """Returns a rollout's status, with its stages and the results of the latest stage."""
     name = platform.resolve_name("Deployment", name)
     with platform.catalog() as catalog, platform.gallery() as gallery:
@@ -63,7 +64,7 @@ def get_rollout_status(platform: Platform, name: str) -> RolloutStatus:
     return status
 
 
-def order(platform: Platform, name: str, action: str, reason: str) -> RolloutStatus:
+def order(platform: MetadataAndLake, name: str, action: str, reason: str) -> RolloutStatus:
     """Pauses, resumes, promotes or aborts the rollout of a deployment.
 
     Raises Conflict if the action is not possible in the current phase.
@@ -78,7 +79,7 @@ def order(platform: Platform, name: str, action: str, reason: str) -> RolloutSta
 
 
 def undo_rollout(
-    platform: Platform,
+    platform: MetadataAndLake,
     kind: str,
     name: str,
     reason: str,
@@ -100,7 +101,7 @@ def undo_rollout(
     return result
 
 
-def force_target(platform: Platform, name: str, reason: str) -> RolloutStatus:
+def force_target(platform: MetadataAndLake, name: str, reason: str) -> RolloutStatus:
     """Lets a deployment roll out the version that it names without the check."""
     _require_reason("promote", reason)
     name = platform.resolve_name("Deployment", name)
@@ -125,7 +126,7 @@ def _require_reason(action: str, reason: str) -> None:
         )
 
 
-def check_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
+def check_outcomes(platform: MetadataAndLake, name: str) -> RolloutOutcomes:
     """Rolls back the new version if it is significantly worse on ground truth.
 
     Raises Conflict if no rollout stage is in progress.

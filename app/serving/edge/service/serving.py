@@ -16,6 +16,7 @@ from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.settings import Settings
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.installation.tls import open_certificate
 from tondo.app.serving.edge.service.model_file import ModelFile
 from tondo.features.durations import SECOND
@@ -118,7 +119,9 @@ def announce(replica: Replica, listener: socket.socket, options: ServeOptions) -
     options.say(f"ready at {url}")
 
 
-def export_age(exporter: PrometheusExporter, platform: Platform, metric: str, time: int) -> None:
+def export_age(
+    exporter: PrometheusExporter, platform: Installation, metric: str, time: int
+) -> None:
     """Sets a gauge to the seconds since ``time`` (UTC µs)."""
     exporter.level(metric, (platform.clock.now() - time) / SECOND)
 

@@ -19,6 +19,7 @@ from tondo.app.installation import entry_point
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.records import clear_record
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.models.registry import move_alias
 from tondo.app.models.runs import (
     check_and_wait,
@@ -126,7 +127,7 @@ def _clear_for_pin(
     require_passed(version, clearance, "To deploy it anyway, add --force.")
 
 
-def adapt(platform: Platform, name: str) -> AdaptedExperiment:
+def adapt(platform: MetadataAndLake, name: str) -> AdaptedExperiment:
     """Allocates traffic by each arm's probability of being best on the primary metric.
 
     Does nothing until every arm has enough units. Raises Conflict if the assignment is invalid.
@@ -136,7 +137,7 @@ def adapt(platform: Platform, name: str) -> AdaptedExperiment:
     return result
 
 
-def _reallocate_traffic(platform: Platform, name: str) -> AdaptedExperiment:
+def _reallocate_traffic(platform: MetadataAndLake, name: str) -> AdaptedExperiment:
     study = load_study(platform, name, None)
     arms, fractions = (
         [arm.name for arm in study.spec.arms],

@@ -9,7 +9,7 @@ import numpy.typing as npt
 
 from tondo.app.catalog.specs import MetricSpec
 from tondo.app.errors import BadInput
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.monitoring.quality import (
     LoggedOutcomes,
     PendingOutcomes,
@@ -38,7 +38,9 @@ class OutcomeMetrics:
     ``pending`` has the units that each measured metric still waits for.
     """
 
-    def __init__(self, platform: Platform, study: ExperimentStudy, exposures: Exposures) -> None:
+    def __init__(
+        self, platform: MetadataAndLake, study: ExperimentStudy, exposures: Exposures
+    ) -> None:
         self._platform, self._study, self._exposures = platform, study, exposures
         self._outcomes_by_delay: dict[int | None, LoggedOutcomes] = {}
         self.pending: dict[str, PendingOutcomes] = {}

@@ -10,7 +10,8 @@ import pyarrow as pa
 
 from tondo.app.catalog.specs import MetricSpec
 from tondo.app.data.features import spine_from_log
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.serving.experiments.policy.statistics import (
     SAMPLE_RATIO_ALPHA,
     Ints,
@@ -44,7 +45,7 @@ _MAX_MIXED_FRACTION = 0.01
 
 
 def build_report(
-    platform: Platform,
+    platform: MetadataAndLake,
     name: str,
     advance: ProgressCallback,
     until: int | None = None,
@@ -116,7 +117,7 @@ def _summarize_arms(
 
 
 def _arm_pairs(
-    platform: Platform, study: ExperimentStudy, exposures: Exposures, outcomes: OutcomeMetrics
+    platform: OfflineStores, study: ExperimentStudy, exposures: Exposures, outcomes: OutcomeMetrics
 ) -> Iterator[ArmPair]:
     """Yields a control-treatment pair for each metric and treatment arm."""
     for metric in study.spec.metrics:
@@ -126,7 +127,7 @@ def _arm_pairs(
 
 
 def measure_arms(
-    platform: Platform,
+    platform: OfflineStores,
     study: ExperimentStudy,
     exposures: Exposures,
     metric: MetricSpec,

@@ -14,7 +14,8 @@ from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import LOG_METRICS, ExperimentSpec, MetricSpec
 from tondo.app.data.features import check_derived_table, check_table_is_whole, prediction_tables
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.monitoring.quality import load_live_model, logged_services
 from tondo.app.serving.experiments.policy.arms import arm_labels
 from tondo.app.serving.experiments.policy.statistics import Floats, Ints
@@ -109,7 +110,7 @@ class ExperimentStudy:
         return build_exposures(logs, arms, self.types, self.plan, bool(self.course.adapted))
 
 
-def load_study(platform: Platform, name: str, until: int | None) -> ExperimentStudy:
+def load_study(platform: MetadataAndLake, name: str, until: int | None) -> ExperimentStudy:
     """Loads an experiment for analysis, with ``until`` (default: now) as the cutoff.
 
     Raises NotFound if the experiment has not started or its model no longer exists.
@@ -158,7 +159,7 @@ def load_study(platform: Platform, name: str, until: int | None) -> ExperimentSt
     )
 
 
-def _recommended_item(platform: Platform, family: str, state: ExperimentState) -> str:
+def _recommended_item(platform: MetadataStores, family: str, state: ExperimentState) -> str:
     with platform.gallery() as gallery, suppress(NotFound):
         for control in state.versions[:1]:
             return gallery.get(family, control.version).inputs.get("item", "")

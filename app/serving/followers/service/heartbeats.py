@@ -13,9 +13,9 @@ from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.app.governance.erasure import record_confirmation
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, try_record_change
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.follower_registry import Follower, FollowerRegistry
 from tondo.app.installation.pending_erasures import PendingErasures, encode_pending, read_pending
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.serving.followers.results import FollowedView, FollowerState
 from tondo.app.serving.followers.service.messages import Heartbeat
 from tondo.app.serving.followers.service.permissions import check_packages, follow_scope
@@ -89,7 +89,7 @@ def receive_heartbeat(
 
 
 def _check_same_follower(
-    platform: Platform, caller: Identity, follower: Follower, heartbeat: Heartbeat
+    platform: MetadataStores, caller: Identity, follower: Follower, heartbeat: Heartbeat
 ) -> None:
     """Keeps one follower from speaking for another, but lets a revoked key be replaced."""
     if heartbeat.name != follower.name:
@@ -168,7 +168,7 @@ def _renew_lease(follower: Follower, heartbeat: Heartbeat, lease: int, now: int)
 
 
 def _prediction_keys(
-    platform: Platform, projects_by_model: Mapping[str, Collection[str]]
+    platform: MetadataStores, projects_by_model: Mapping[str, Collection[str]]
 ) -> Iterator[dict[str, Any]]:
     """Yields the keys that reach one of these models. The follower has no use for the others."""
     for key in platform.keys().list():

@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 from tondo.app.errors import NotFound
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.follower_registry import Follower, FollowerRegistry
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.serving.followers.results import ListedFollower, RemovedFollower
 from tondo.app.times import format_time
 from tondo.features.durations import SECOND
 from tondo.features.values.naming import did_you_mean
 
 
-def list_followers(platform: Platform) -> list[ListedFollower]:
+def list_followers(platform: Installation) -> list[ListedFollower]:
     """Returns every follower's latest report, by name."""
     registry, now = FollowerRegistry(platform.home), platform.clock.now()
     return [_describe(registry, follower, now) for follower in registry.followers()]
 
 
-def remove_follower(platform: Platform, name: str) -> RemovedFollower:
+def remove_follower(platform: Installation, name: str) -> RemovedFollower:
     """Removes a follower for good. Raises NotFound."""
     registry = FollowerRegistry(platform.home)
     followers = {follower.name: follower for follower in registry.followers()}

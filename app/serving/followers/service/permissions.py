@@ -10,6 +10,7 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.follower_registry import Follower, FollowerRegistry
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.serving.followers.service.served_state import ServedState
 from tondo.serving.errors import Forbidden
 from tondo.serving.web.access import FOLLOW_KIND
@@ -26,7 +27,7 @@ class FollowScope:
     key: KeyScope
 
     def find_resources(
-        self, platform: Platform, references: Collection[str]
+        self, platform: MetadataStores, references: Collection[str]
     ) -> dict[str, Resource | None]:
         """Looks up deployments and chains. Raises Forbidden if one is outside the scope."""
         resources = dict[str, Resource | None]()
@@ -40,7 +41,7 @@ class FollowScope:
         return resources
 
 
-def follow_scope(platform: Platform, caller: Identity) -> FollowScope:
+def follow_scope(platform: MetadataStores, caller: Identity) -> FollowScope:
     """Returns what a caller may follow. Raises Forbidden if that is nothing."""
     if caller.may(Role.OPERATOR, ALL_PROJECTS):
         return FollowScope(caller.name, KeyScope())

@@ -20,6 +20,8 @@ from tondo.app.installation.audit_log.reads import record_reads
 from tondo.app.installation.audit_log.record import record_refusals
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.follower_registry import Follower, FollowerRegistry
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.models.registry import export_code, write_bundle
 from tondo.app.serving.followers.results import LogReceipt, RefusalReceipt
 from tondo.app.serving.followers.service.messages import FeatureRequest, LookupReport, RefusalReport
@@ -75,7 +77,7 @@ def feature_frames(
 
 
 def append_predictions(
-    platform: Platform, follower: Follower, table: str, digest: str, body: bytes
+    platform: OfflineStores, follower: Follower, table: str, digest: str, body: bytes
 ) -> LogReceipt:
     """Commits an upload to the lake, unless the lake already has its digest.
 
@@ -132,7 +134,9 @@ def _decode_upload(table: str, body: bytes) -> tuple[list[pa.Table], int]:
     return [pa.concat_tables(each).combine_chunks() for each in by_schema.values()], damaged_count
 
 
-def audit_lookups(platform: Platform, follower: Follower, report: LookupReport) -> RefusalReceipt:
+def audit_lookups(
+    platform: Installation, follower: Follower, report: LookupReport
+) -> RefusalReceipt:
     """Adds the lookups that a follower served to the audit log, marked with its name."""
     counts, what = Counter[tuple[DataRead, int]](), f"reported by follower {follower.name}"
     for each in report.lookups:

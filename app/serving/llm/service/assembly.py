@@ -28,6 +28,7 @@ from tondo.app.installation.other_nodes import (
     run_periodically,
 )
 from tondo.app.installation.settings import CONFIG_DIR
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.serving.llm.results.gateway import LlmModel
 from tondo.app.serving.llm.service.audit_spool import SEND_INTERVAL_S, AuditSpool
 from tondo.app.serving.llm.service.config_file import load_config
@@ -85,7 +86,7 @@ def build_gateway(home: str, replica: str) -> GatewayApp:
         run_periodically(connect_models, error_prefix="cannot connect to the hosted models")
     else:
         load_provider_secrets(platform.home.provider_secrets)
-    ledger = open_ledger(platform)
+    ledger = open_ledger(platform.settings)
     app = create_gateway_app(
         platform, replica, ledger, RayMetricsSink(), relay, audit_log=spool, secrets=secrets
     )
@@ -147,7 +148,7 @@ def _pseudonym_key(files: LlmHome) -> bytes:
 
 
 def _with_default_features(
-    config: GatewayConfig, platform: Platform, secrets: Mapping[str, str]
+    config: GatewayConfig, platform: Installation, secrets: Mapping[str, str]
 ) -> GatewayConfig:
     """Defaults feature lookups to this installation's prediction service."""
     cluster, key_file = platform.cluster(), platform.home.operator_key
@@ -236,7 +237,7 @@ def startup_error(message: str) -> Unavailable:
     return Unavailable(f"the gateway did not start: {reason}", *hints[:1])
 
 
-def stop_gateway(platform: Platform) -> None:
+def stop_gateway(platform: Installation) -> None:
     """Stops the gateway and its ledger. Raises Unavailable on failure."""
     from tondo.genai_gateway.on_ray import stop_ledger, undeploy
 

@@ -37,7 +37,7 @@ class AuditSpool(Recorder):
         self._folder, self._clock = platform.home.run / "gateway-audit", platform.clock
         self._folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         self._names = (f"{self._clock.now()}-{replica}-{n}.jsonl" for n in count(1))
-        self._chunks, self._max_bytes = open_audit_chunks(platform), max_bytes
+        self._chunks, self._max_bytes = open_audit_chunks(platform.settings), max_bytes
         self._files: dict[Path, _LockedFile] = {}
         self._open_paths: set[Path] = set()
         self._send_lock = threading.Lock()

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import orjson
 
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import reader_header
+from tondo.app.installation.stores.installation import Installation
 from tondo.genai_gateway.clock import Clock, SystemClock
 from tondo.genai_gateway.errors import GatewayError, UpstreamFailed
 
@@ -91,7 +91,7 @@ class LlmClient:
         return _parse_response(response, extract)
 
 
-def gateway_url_and_key(platform: Platform) -> tuple[str, str]:
+def gateway_url_and_key(platform: Installation) -> tuple[str, str]:
     """Returns the gateway URL and operator key. Raises Unavailable if the platform is down."""
     cluster = platform.cluster()
     if cluster is None:

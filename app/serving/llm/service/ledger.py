@@ -41,16 +41,16 @@ def redis_ledger_config(settings: Settings) -> RedisLedgerConfig | None:
     )
 
 
-def open_server_ledger(platform: Platform) -> ServerLedger | None:
+def open_server_ledger(settings: Settings) -> ServerLedger | None:
     """Returns the ledger if it is on a server. It connects when it is first used."""
-    if (redis_config := redis_ledger_config(platform.settings)) is not None:
+    if (redis_config := redis_ledger_config(settings)) is not None:
         from tondo.genai_gateway.money.redis import RedisLedger
 
         return RedisLedger(redis_config)
-    if uses_servers(platform):
+    if uses_servers(settings):
         from tondo.app.serving.llm.service.postgres_ledger import PostgresLedger
 
-        return PostgresLedger(platform.settings.state)
+        return PostgresLedger(settings.state)
     return None
 
 
@@ -58,17 +58,17 @@ def start_ledger(platform: Platform) -> None:
     """Starts the actor that owns the ledger file, or carries its spending over to the server."""
     from tondo.genai_gateway import on_ray
 
-    if redis_ledger_config(platform.settings) or uses_servers(platform):
+    if redis_ledger_config(platform.settings) or uses_servers(platform.settings):
         carry_over_spending(platform)
     else:
         on_ray.start_ledger(LlmHome.of(platform).ledger, NAMESPACE)
 
 
-def open_ledger(platform: Platform) -> Ledger:
+def open_ledger(settings: Settings) -> Ledger:
     """Opens the ledger for a replica on the cluster."""
     from tondo.genai_gateway.on_ray import RayLedger, find_ledger
 
-    return open_server_ledger(platform) or RayLedger(find_ledger(NAMESPACE))
+    return open_server_ledger(settings) or RayLedger(find_ledger(NAMESPACE))
 
 
 def carry_over_spending(platform: Platform) -> None:
@@ -76,7 +76,7 @@ def carry_over_spending(platform: Platform) -> None:
 
     A repeated call adds only what was written to the file since.
     """
-    if LlmHome.of(platform).ledger.exists() and (ledger := open_server_ledger(platform)):
+    if LlmHome.of(platform).ledger.exists() and (ledger := open_server_ledger(platform.settings)):
         outside_event_loop(asyncio.run, _merge_balances(platform, ledger))
 
 
@@ -85,7 +85,7 @@ def raise_spending(platform: Platform, spending: Mapping[Meter, int]) -> None:
 
     async def raise_balances() -> None:
         now = platform.clock.now()
-        if (server := open_server_ledger(platform)) is None:
+        if (server := open_server_ledger(platform.settings)) is None:
             with closing(_open_file(platform)) as file:
                 file.mark_restored(missing := await missing_spending(file, spending, now))
                 await book_missing(file, spending, missing)
@@ -102,7 +102,7 @@ def read_balances(platform: Platform) -> list[Balance]:
     Reads from the server if there is one, otherwise from the ledger actor or, if the actor is not
     running, from its SQLite file. Raises Unavailable if the ledger is unreachable.
     """
-    if (ledger := open_server_ledger(platform)) is not None:
+    if (ledger := open_server_ledger(platform.settings)) is not None:
         return outside_event_loop(asyncio.run, _merge_balances(platform, ledger))
     cluster = platform.cluster()
     if cluster is not None and cluster.is_alive():

@@ -14,6 +14,7 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.operations.data_access import DataAccess
 from tondo.app.serving.llm.service.prompt_features import AdapterServices, pinned_service
 from tondo.features.definitions.plan import ServicePlan
@@ -129,7 +130,7 @@ def _find_readers(outsider: DataRights, service: Resource, projects: list[str]) 
 
 
 def _trained_services(
-    platform: Platform, plans: Iterable[tuple[str, ServicePlan]]
+    platform: MetadataAndLake, plans: Iterable[tuple[str, ServicePlan]]
 ) -> Iterator[ServiceAccess]:
     """A service as a version was trained on it is only for the projects that serve the version."""
     rights, readers = DataAccess(platform, _OUTSIDER).rights, defaultdict[str, set[str]](set)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.serving.replay.service.scoring import load_version
 from tondo.features.definitions.plan import ServicePlan
 from tondo.training.canvas import CanvasModel
@@ -41,7 +41,7 @@ class Candidate:
 
 
 def version_candidate(
-    platform: Platform, family: str, reference: int | str, tower: str
+    platform: MetadataAndLake, family: str, reference: int | str, tower: str
 ) -> Candidate:
     """Returns a registered version as a candidate. Raises NotFound."""
     version, package = load_version(platform, family, reference, tower)

@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.app.errors import usage
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.reports.numbers import format_share
 from tondo.app.serving.replay.results import ReplayCheck
 from tondo.app.serving.replay.service.candidate import Candidate
@@ -45,7 +45,7 @@ class CandidateRun:
 
     def __init__(
         self,
-        platform: Platform,
+        platform: OfflineStores,
         candidate: Candidate,
         groups: Sequence[CandidateFeatures],
         settings: ComparisonSettings,

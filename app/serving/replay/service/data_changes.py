@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.errors import DamagedData, NotFound
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.serving.replay.service.scoring import load_version
 from tondo.features.lineage.output_changes import changed_outputs
 from tondo.features.offline.training_set import load_training_set
@@ -23,7 +23,7 @@ from tondo.training.rows.spine import LABEL
 
 
 def describe_data_change(
-    platform: Platform, version: ModelVersion, model: CanvasModel, frame: TrainingFrame
+    platform: MetadataAndLake, version: ModelVersion, model: CanvasModel, frame: TrainingFrame
 ) -> str:
     """Compares the rows, labels and unchanged features of two trainings. Returns a note, or ""."""
     old_plan = load_version(platform, version.family, version.version)[1].plan

@@ -10,7 +10,7 @@ from typing import Any
 from pydantic import BaseModel, ConfigDict
 
 from tondo.app.catalog.model_differences import CODE_FIELD
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.training.canvas import STEPS
 from tondo.training.compression.distillation import STUDENT_OF_KEY
 from tondo.training.definition.digests import changed_fields, definition_digests, has_custom_steps
@@ -67,7 +67,7 @@ def summarize_models(project: Path) -> Iterator[ModelFileSummary]:
 
 
 def find_model_change(
-    platform: Platform, version: ModelVersion, model: ModelFileSummary
+    platform: MetadataStores, version: ModelVersion, model: ModelFileSummary
 ) -> ModelChange:
     """Compares a project's model with the one that a version was trained from."""
     recorded = version.inputs.get("definition")
@@ -100,7 +100,7 @@ def find_model_change(
     )
 
 
-def _compare_files(platform: Platform, version: ModelVersion, model: ModelFileSummary) -> str:
+def _compare_files(platform: MetadataStores, version: ModelVersion, model: ModelFileSummary) -> str:
     since = f"since {version.name} was trained"
     if model.digest != version.lineage.code_digest:
         return f"The model's files have changed {since}"

@@ -12,7 +12,7 @@ import pyarrow as pa
 
 from tondo.app.data.features import request_ids
 from tondo.app.errors import BadInput, Conflict, DefinitionError, NotFound
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.monitoring.quality import (
     REQUEST_ID_COLUMN,
     LoggedOutcomes,
@@ -37,7 +37,7 @@ class ReplayOutcomeReader:
     """
 
     def __init__(
-        self, platform: Platform, family: str, candidate: Candidate, within: int | None
+        self, platform: MetadataAndLake, family: str, candidate: Candidate, within: int | None
     ) -> None:
         self._platform, self._candidate, self._within = platform, candidate, within
         self._counts, self._notes = Counter[str](), list[str]()

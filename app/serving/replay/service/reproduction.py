@@ -15,6 +15,7 @@ import pyarrow as pa
 
 from tondo.app.errors import Conflict, NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.serving.replay.service.history_changes import HistoryChanges
 from tondo.app.serving.replay.service.parts import (
     LogPart,
@@ -78,7 +79,7 @@ def reproduce(
 
 
 def _check_parts(
-    platform: Platform,
+    platform: OfflineStores,
     parts: Sequence[LogPart],
     changes: HistoryChanges,
     folder: Path,

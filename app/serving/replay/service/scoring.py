@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.features.batch.queries import Mask, to_contiguous
 from tondo.features.derived.side_tables import locate_plan
 from tondo.features.online.consistency import equal_mask
@@ -17,7 +17,7 @@ from tondo.training.package.arrays import Floats
 
 
 def load_version(
-    platform: Platform, family: str, reference: int | str, tower: str = ""
+    platform: MetadataAndLake, family: str, reference: int | str, tower: str = ""
 ) -> tuple[ModelVersion, Package]:
     """Returns a version and its package, or that of one tower. Raises NotFound."""
     with platform.gallery() as gallery:

@@ -17,7 +17,7 @@ from tondo.app.catalog.served_models import deployed_models
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.catalog.store import PHASE_ACTION
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.serving.replay.results import LOG_GAPS_NOTE
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Mask
@@ -41,7 +41,7 @@ class Traffic:
         fallback_family: The family of its fallback model, or "" if the caller sees none.
     """
 
-    def __init__(self, platform: Platform, deployment: str, caller: Identity) -> None:
+    def __init__(self, platform: MetadataStores, deployment: str, caller: Identity) -> None:
         with platform.catalog() as catalog:
             if catalog.find("Chain", deployment) and not catalog.find("Deployment", deployment):
                 hint = "Replay the deployment of each of its parts: tondo get Deployment"
@@ -123,7 +123,7 @@ class Traffic:
         yield LOG_GAPS_NOTE
 
 
-def _deployed_version(platform: Platform, deployment: str) -> int | None:
+def _deployed_version(platform: MetadataStores, deployment: str) -> int | None:
     with platform.catalog() as catalog, platform.gallery() as gallery, suppress(NotFound):
         stored = catalog.get("Deployment", deployment)
         if serving := progress_from_status(stored.status).primary_version:
@@ -133,7 +133,7 @@ def _deployed_version(platform: Platform, deployment: str) -> int | None:
     return None
 
 
-def _served_spans(platform: Platform, deployment: str) -> _Spans:
+def _served_spans(platform: MetadataStores, deployment: str) -> _Spans:
     with platform.catalog() as catalog:
         events = catalog.events("Deployment", deployment)
     spans, starts = _Spans(), defaultdict[int, int](lambda: NEVER)

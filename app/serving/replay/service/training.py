@@ -8,6 +8,7 @@ from pathlib import Path
 from tondo.app.data.features import check_derived_table
 from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.models.runs import (
     build_served_frame,
     check_local_gpu,
@@ -103,7 +104,11 @@ def train_candidate(
 
 
 def _build_frame(
-    platform: Platform, model: CanvasModel, library: Library, folder: Path, known_until: int | None
+    platform: MetadataAndLake,
+    model: CanvasModel,
+    library: Library,
+    folder: Path,
+    known_until: int | None,
 ) -> tuple[CanvasModel, TrainingFrame]:
     """Returns the model with fixed periods, and the rows that ``tondo train`` would give it."""
     lake, plan, sources = platform.lake(), resolve(library, model.service), library.sources()

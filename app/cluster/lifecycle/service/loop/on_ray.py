@@ -71,6 +71,8 @@ from tondo.app.installation.other_nodes import (
     withdraw_cluster,
 )
 from tondo.app.installation.settings import Settings
+from tondo.app.installation.stores.installation import Installation
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.automation import (
     DERIVED_TABLES,
     AdaptationScheduler,
@@ -149,7 +151,7 @@ def build_plane(home: str) -> ControlPlane:
     platform = open_primary_platform(home)
     settings = platform.settings.control
     if has_standby := is_standby_enabled(platform.settings):
-        refuse_if_replaced(platform)
+        refuse_if_replaced(platform.settings)
     catalog = platform.catalog_writer("the control actor")
     registry = platform.gallery_writer("the control actor")
     if has_standby:  # and no other machine can have the home now
@@ -382,7 +384,7 @@ class RayDerivations:
         return self.jobs.outcome("derive", source)
 
 
-def _qualified_name(platform: Platform, kind: str, name: str) -> str:
+def _qualified_name(platform: MetadataStores, kind: str, name: str) -> str:
     """Returns ``project/name``, because a plain name is ambiguous if two projects use it."""
     with platform.catalog() as catalog:
         stored = catalog.find(kind, name)
@@ -431,7 +433,7 @@ def is_error_budget_exhausted(home: Home, clock: Clock, model: str, availability
 class RayClusterRuntime:
     """Implements ``ClusterRuntime`` on the current Ray cluster."""
 
-    def __init__(self, platform: Platform) -> None:
+    def __init__(self, platform: Installation) -> None:
         self._platform = platform
         self._workers = StreamWorkers(platform)
         self._pools = platform.settings.serving.places
@@ -567,7 +569,7 @@ def start_serve(home: Home, settings: Settings) -> None:
         serve.start(http_options={"host": http_settings.host, "port": http_settings.port})
 
 
-def deploy_serving(platform: Platform, cluster: Cluster) -> None:
+def deploy_serving(platform: Installation, cluster: Cluster) -> None:
     """Deploys or updates the predictor application behind HAProxy."""
     start_serve(platform.home, platform.settings)
     for resources, pools in _pools_by_resources(platform.settings).items():
@@ -593,7 +595,7 @@ def _can_spread(resources: ReplicaResources) -> bool:
     return not resources.node_pool and len(eligible_nodes()) > 1
 
 
-def spread_replicas(platform: Platform) -> bool:
+def spread_replicas(platform: Installation) -> bool:
     """Redistributes replicas after a second node joins. Returns True if it redeployed them."""
     settings = platform.settings.serving
     is_fixed_size = platform.settings.min_replicas == settings.replica_limit > 1
@@ -606,7 +608,7 @@ def spread_replicas(platform: Platform) -> bool:
 
 
 def _deploy_predictors(
-    platform: Platform,
+    platform: Installation,
     home: str,
     pools: Iterable[ReplicaGroup],
     *,
@@ -707,7 +709,7 @@ def prepare_restart(ray_client: Any, platform: Platform) -> None:
         replicas.move(model, ReplicaStage.NONE)
 
 
-def _stop_forwarding(platform: Platform) -> None:
+def _stop_forwarding(platform: Installation) -> None:
     """Makes the other replicas score GPU models themselves. The control loop must be stopped."""
     try:
         state = load_state(platform.home.serving_state) or DesiredState()

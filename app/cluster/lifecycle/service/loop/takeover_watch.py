@@ -8,9 +8,10 @@ from uuid import uuid4
 import ray
 
 from tondo.app.errors import Conflict
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.ray_jobs import submit, unfinished_jobs
 from tondo.app.installation.other_nodes import run_periodically
+from tondo.app.installation.settings import Settings
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.installation.takeover_record import TakeoverRecord
 
 _JOB_MODULE = "tondo.app.cluster.lifecycle.service.takeover.old_cluster"
@@ -22,9 +23,9 @@ def session_name() -> str:
     return str(ray.get_runtime_context().get_session_name())
 
 
-def refuse_if_replaced(platform: Platform) -> None:
+def refuse_if_replaced(settings: Settings) -> None:
     """Raises Conflict if another cluster has taken over from this one."""
-    with closing(TakeoverRecord(platform.settings.state)) as record:
+    with closing(TakeoverRecord(settings.state)) as record:
         if record.is_replaced(session_name()):
             raise Conflict(
                 "another Ray cluster has taken over from this one",
@@ -33,7 +34,7 @@ def refuse_if_replaced(platform: Platform) -> None:
             )
 
 
-def watch_for_successor(platform: Platform) -> None:
+def watch_for_successor(platform: Installation) -> None:
     """Submits a job for each request. The control actor cannot respond itself, as it must stop."""
     record, name, job = TakeoverRecord(platform.settings.state), session_name(), ""
 

@@ -55,7 +55,7 @@ def take_over(platform: Platform, address: str, switch_s: float, report: Progres
         return starting.up(platform, address, report)  # which fails beside another cluster
     connect_on_head(platform, address)
     start = partial(starting.start_processes, platform, address, report)
-    refuse_if_replaced(platform)
+    refuse_if_replaced(platform.settings)
     is_started = CONTROL in actor_names(ray)
     with closing(TakeoverRecord(platform.settings.state)) as record:
         successor = Successor(record, session_name(), time.sleep)

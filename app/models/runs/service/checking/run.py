@@ -95,7 +95,7 @@ class CheckRun(Run):
         dataset = run_steps(model, inputs, self._build_ports(gallery), "prepare").outputs["prepare"]
         package, seen = (
             self._load_package(version),
-            seen_rows_of(self.platform, model, self.code, version),
+            seen_rows_of(self.platform.home, model, self.code, version),
         )
         return self._conclude(*judge_registered(model, inputs, dataset.value, package, seen))
 

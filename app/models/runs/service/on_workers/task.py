@@ -16,7 +16,9 @@ from typing import Any
 import ray
 
 from tondo.app.errors import TondoError
-from tondo.app.installation.compose import Platform, platform_at
+from tondo.app.installation.compose import platform_at
+from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs.service.isolated_steps import IsolatedStepRunner
 from tondo.app.models.runs.service.on_workers.callbacks import DriverCalls
 from tondo.app.models.runs.service.rows import create_pinned_join
@@ -80,7 +82,7 @@ def run_request(work: RunWork[Result], request: StepsRequest, driver: DriverCall
 
 
 def _local_inputs(
-    platform: Platform, request: StepsRequest, folder: Path, stack: ExitStack
+    platform: MetadataAndLake, request: StepsRequest, folder: Path, stack: ExitStack
 ) -> RunInputs:
     frames = {name: stack.enter_context(f.local_frame()) for name, f in request.frames.items()}
     snapshots = ChainMap(*(frame.record.get("snapshots", {}) for frame in frames.values()))
@@ -107,7 +109,7 @@ def _local_inputs(
 
 
 def _build_ports(
-    platform: Platform, request: StepsRequest, file: Path | None, driver: DriverCalls
+    platform: MetadataStores, request: StepsRequest, file: Path | None, driver: DriverCalls
 ) -> RunPorts:
     model, share = request.model, request.share
     has_gpu = model.resources.gpus or model.step_resources.get("train", model.resources).gpus

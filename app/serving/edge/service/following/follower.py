@@ -19,9 +19,9 @@ from typing import Any, Literal
 import orjson
 
 from tondo.app.errors import Conflict, NotFound, TondoError, Unavailable
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.freshness_file import edit_freshness, parse_freshness
 from tondo.app.installation.pending_erasures import decode_pending, edit_pending, encode_pending
+from tondo.app.installation.stores.installation import Installation
 from tondo.app.serving.edge.service.following.connection import PlatformConnection
 from tondo.app.serving.edge.service.following.record import DEFAULT_LEASE, RecordFile
 from tondo.app.serving.edge.service.following.updates import Updater, UpdateResult
@@ -78,7 +78,7 @@ class Follower:
 
     def __init__(
         self,
-        platform: Platform,
+        platform: Installation,
         options: FollowOptions,
         *,
         record: RecordFile,

@@ -30,7 +30,7 @@ CALL_NANO_USD = 1_000_000
 
 async def call(platform: Platform, key: str) -> int:
     """Starts a replica, sends one request, and returns its status."""
-    server = open_server_ledger(platform)
+    server = open_server_ledger(platform.settings)
     with closing(SqliteLedger(SystemClock(), LlmHome.of(platform).ledger)) as file:
         secrets = {f"env:{name}": value for name, value in SECRET_ENV.items()}
         app = create_gateway_app(platform, uuid4().hex, server or file, Mock(), secrets=secrets)
