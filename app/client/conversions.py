@@ -29,7 +29,7 @@ from tondo.app.errors import BadInput
 from tondo.features.durations import as_duration, is_duration
 
 if TYPE_CHECKING:
-    from tondo.app.client.base import Client
+    from tondo.app.client.calls import Client
 
 
 @dataclass(slots=True)

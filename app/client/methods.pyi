@@ -450,7 +450,7 @@ class DeclaredMethods:
 
         Args:
             name: The key's name, or `PROJECT/NAME` for a project's key.
-            only: Limit the key to these models, features or sources, such as `models/fraud*`, or let it follow a deployment: `follow/NAME`.
+            only: Limit the key to these models, features or sources, such as `models/eta*`, or let it follow a deployment: `follow/NAME`.
             length: The key's lifetime, such as `90d`. Default: no limit.
             role: Create a control API key with this role: viewer, developer, owner, operator.
             projects: The projects that the key reaches. Default: the one that `only` names, the current project, or the only project.

@@ -22,7 +22,7 @@ from tondo.features.system.boundary import boundary
 if TYPE_CHECKING:
     import pandas as pd
 
-    from tondo.app.client.base import Client
+    from tondo.app.client.calls import Client
     from tondo.app.client.store import Store
 
 _ESTIMATES = ("retrained", "never_retrained", "baseline", "retraining_gain", "baseline_gain")

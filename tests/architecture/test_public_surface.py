@@ -18,8 +18,6 @@ import tondo.training
 pytestmark = pytest.mark.xdist_group("public surface")
 
 RELEASED = json.loads((Path(__file__).parents[1] / "released" / "surface.json").read_text())
-FORWARDED = {"tondo.Store.create_set": ("tondo.Store.create_training_set", "tondo.Store.join")}
-"""Functions that pass ``**kwargs`` on, with the functions whose keywords they accept."""
 
 
 @pytest.fixture(scope="module")
@@ -34,12 +32,7 @@ def current(root: Path) -> Any:
         check=False,
     )
     assert process.returncode == 0, process.stderr
-    surface = json.loads(process.stdout)
-    python = surface["python"]
-    for name, targets in FORWARDED.items():
-        if "**kwargs?" in python[name]:
-            python[name] += [each for target in targets for each in python[target] if "?" in each]
-    return surface
+    return json.loads(process.stdout)
 
 
 def breaking_changes(before: list[str], after: list[str], *, is_python: bool) -> Iterator[str]:

@@ -30,7 +30,7 @@ def read(text: str, block: int = 1 << 20, scanned: int = 1 << 20) -> tuple[list[
         file = TypedRows.from_file(data_file(path), SCHEMA, Format())
         rows = [row for table in file.tables() for row in table.to_pylist()]
     return [[cell or "" for cell in row.values()] for row in rows], " ".join(
-        file.remarks.messages()
+        map(str, file.remarks.messages())
     )
 
 

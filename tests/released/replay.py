@@ -112,11 +112,15 @@ def _run(target: str, request: str) -> Outcome:
     return Outcome(status=status, answer=answer, log=err.getvalue())
 
 
+_RENAMED = {"home": "overview", "next": "next_command"}
+"""Methods that early recordings called by names which the released manual does not have."""
+
+
 def _call(target: str, request: str) -> Any:
     name, _, argument = request.partition(" ")
     match target:
         case "store":
-            result = getattr(tondo.open(), name)(**json.loads(argument or "{}"))
+            result = getattr(tondo.open(), _RENAMED.get(name, name))(**json.loads(argument or "{}"))
             if is_dataclass(result):
                 return {field.name: None for field in fields(result)}
             return result.to_pylist() if hasattr(result, "to_pylist") else result

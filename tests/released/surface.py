@@ -108,8 +108,13 @@ def _commands(command: Any, name: str) -> Iterator[tuple[str, list[str]]]:
 
 def _choices(parameter: Any) -> list[str]:
     annotation = parameter.type_descriptor.annotation
-    types = (annotation, *typing.get_args(annotation))
-    return [str(each.value) for kind in types if isinstance(kind, enum.EnumType) for each in kind]
+    choices = []
+    for kind in (annotation, *typing.get_args(annotation)):
+        if isinstance(kind, enum.EnumType):
+            choices += [str(each.value) for each in kind]
+        elif typing.get_origin(kind) is typing.Literal:
+            choices += typing.get_args(kind)
+    return choices
 
 
 def _python() -> Iterator[tuple[str, list[str]]]:

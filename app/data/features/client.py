@@ -10,7 +10,7 @@ from tondo.app.client.arguments import (
     TimestampLike,
     format_time_arg,
 )
-from tondo.app.client.base import Client
+from tondo.app.client.calls import Client
 from tondo.app.client.input_files import as_paths
 from tondo.app.client.signatures import with_options_of
 from tondo.app.client.summarized import as_ingest

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from time import sleep
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.client.base import Client
+from tondo.app.client.calls import Client
 from tondo.app.errors import AppError, Conflict, usage
 
 if TYPE_CHECKING:

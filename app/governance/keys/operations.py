@@ -38,7 +38,7 @@ class NewKey(Request):
     only: Annotated[
         Names,
         doc(
-            "Limit the key to these models, features or sources, such as `models/fraud*`, or let "
+            "Limit the key to these models, features or sources, such as `models/eta*`, or let "
             "it follow a deployment: `follow/NAME`."
         ),
         Option(metavar="KIND/NAME"),

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Unpack
 from tondo.app.client.arguments import (
     VersionLike,
 )
-from tondo.app.client.base import Client
+from tondo.app.client.calls import Client
 from tondo.app.client.display import as_result
 from tondo.app.client.signatures import with_options_of
 from tondo.app.errors import BadInput

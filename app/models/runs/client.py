@@ -16,7 +16,7 @@ from tondo.app.client.arguments import (
     is_model,
     stringify_values,
 )
-from tondo.app.client.base import Client
+from tondo.app.client.calls import Client
 from tondo.app.client.summarized import as_run
 from tondo.app.errors import AppError, TondoError, Usage
 from tondo.app.installation.cluster import in_ray_job

@@ -15,7 +15,7 @@ from tondo.app.client.arguments import (
     is_model,
     project_paths,
 )
-from tondo.app.client.base import Client
+from tondo.app.client.calls import Client
 from tondo.app.client.display import as_result
 from tondo.app.client.summarized import as_plan
 from tondo.app.errors import DefinitionError

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tondo.app.client.base import Client
+from tondo.app.client.calls import Client
 from tondo.app.client.display import Listing
 
 if TYPE_CHECKING:

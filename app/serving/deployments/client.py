@@ -11,7 +11,7 @@ from tondo.app.client.arguments import (
     format_durations_arg,
     to_json_row,
 )
-from tondo.app.client.base import Client
+from tondo.app.client.calls import Client
 from tondo.app.client.display import as_result
 from tondo.app.errors import BadInput, NotFound
 from tondo.features.values.naming import short_name

@@ -6,7 +6,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.client.base import Client
+from tondo.app.client.calls import Client
 from tondo.app.client.display import as_result
 from tondo.app.errors import NotFound
 from tondo.app.terminal.progress import progress

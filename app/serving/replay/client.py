@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
-from tondo.app.client.base import Client
+from tondo.app.client.calls import Client
 from tondo.app.client.display import as_result
 from tondo.app.client.signatures import with_options_of
 from tondo.app.client.summarized import SummarizedReplay

@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from typing import Any, TypeVar
 
+from tondo.app.installation.compose import Platform
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 

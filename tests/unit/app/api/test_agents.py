@@ -14,9 +14,9 @@ from tests.conftest import Tondo
 from tests.support.app.agents import asked, over_http
 from tests.support.loopback import on_port
 from tests.support.paths import ROOT
-from tondo import Store
 from tondo.app.api.agents.tools import TOOLS
 from tondo.app.api.application import build_app
+from tondo.app.client.local import local_store
 from tondo.app.installation.compose import open_platform
 from tondo.training.gallery import ModelVersion
 
@@ -64,7 +64,7 @@ def test_an_agent_finds_features_and_promotes_a_version(url: str, mode: str) -> 
 
 def test_an_agent_names_the_versions_of_a_rollback(url: str) -> None:
     """Sending the same request again changes nothing."""
-    store, owner = Store(open_platform()), key("owner")
+    store, owner = local_store(open_platform()), key("owner")
     for text in "ab":
         content = {"model": "m", "messages": [{"role": "user", "content": text}]}
         store.promote_prompt(store.add_prompt("shop/note", content))

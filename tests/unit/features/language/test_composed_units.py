@@ -93,7 +93,8 @@ def test_factors_are_not_conversions(code: str, expected: float) -> None:
     assert value(code) == pytest.approx(expected)
 
 
-def test_only_features_without_later_constructs_convert_by_hand() -> None:
-    assert value("(now - f.ref('seen')) / days(1) * 1e6", seen="f.last(t)") == pytest.approx(1)
+def test_a_conversion_by_hand_is_refused() -> None:
+    with pytest.raises(f.TondoError, match="unit-mismatch"):
+        value("(now - f.ref('seen')) / days(1) * 1e6", seen="f.last(t)")
     with pytest.raises(f.DefinitionError, match="ambiguous"):
         value("f.sum(gap) * 1_000 / days(1)")

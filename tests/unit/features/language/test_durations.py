@@ -255,7 +255,8 @@ def test_units_are_converted_when_the_schema_arrives() -> None:
     """A view of a source without a schema is stored first."""
     late = f.count().where(days(3) < LATE)
     library = f.Library.from_definitions([stored(view(replace(SOURCE, schema=None), x=late))])
-    assert library.with_schemas({"s": SOURCE.columns}).view("v").test([ROW], NOW)["x"] == 1
+    loaded = library.with_schemas({"s": SOURCE.columns}).view("v")
+    assert f.FeatureView.test(loaded, [ROW], NOW)["x"] == 1
 
 
 def test_request_views_use_the_units_of_other_views() -> None:

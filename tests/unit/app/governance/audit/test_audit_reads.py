@@ -15,6 +15,7 @@ from tondo.app.api.application import ROUTE_GROUPS, build_app
 from tondo.app.api.console import observation_pages, pages
 from tondo.app.api.console.rendering import CONSOLE_PATH
 from tondo.app.api.registry import all_operations
+from tondo.app.client.local import local_store
 from tondo.app.data.features.service.log_sample import sample_log
 from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.governance.audit.service.checkpoints import checkpoint_audit_logs
@@ -171,7 +172,7 @@ def test_the_api_the_console_and_mcp_record_their_callers_for_owners_to_see(plat
 
 
 def test_a_loop_of_lookups_writes_once_and_survives_a_broken_log(platform, monkeypatch):
-    store = python_api.Store(platform := replace(platform, clock=ManualClock(21_000 * DAY)))
+    store = local_store(platform := replace(platform, clock=ManualClock(21_000 * DAY)))
     (obstacle := platform.home.root / "control/reads").touch()
     store.get(*LOOKUP.values())
     obstacle.unlink()

@@ -18,6 +18,7 @@ def home(second: int, **changes: Any) -> dict[str, Any]:
     """A look at a platform with one deployment and one stream."""
     level = {
         "deployment": NAME, "tier": 2, "promised": {"availability": 0.999}, "budgetLeft": 0.2,
+        "kind": "Deployment", "state": "ok", "problem": "",
         "traffic": {"failed": 0, "degraded": 0, "latencies": {"1448": 100}},
     }  # fmt: skip
     health = {"backlog_events": 1_200, "lag_seconds": 2.5, "quarantined_events": 0, "failing": ""}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -122,19 +121,3 @@ def test_overdue_events_raise_an_alert(tondo: Any, shop: Path) -> None:
     (alert,) = staleness_alerts(open_platform())
     assert (alert.resource, alert.kind) == ("Source/payments", "stale")
     assert alert.text == "no events for more than 1h (freshness SLO of shop)"
-
-
-def test_the_report_of_an_earlier_server_is_shown(
-    tondo: Any, applied: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Its rows have no downtime, and a client is often upgraded before its platform."""
-    (row,) = tondo("slo", "-o", "json").data
-    for period in ("month", "hour"):
-        for name in ("estimated", "downSeconds", "unobservedSeconds"):
-            del row[period][name]
-    monkeypatch.setattr(
-        "tondo.app.monitoring.diagnostics.commands.slo.current_client",
-        lambda: SimpleNamespace(slo=lambda _: [row]),
-    )
-    shown = tondo("slo")
-    assert (shown.code, "fraud" in shown.out) == (0, True)

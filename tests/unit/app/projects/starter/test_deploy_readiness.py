@@ -11,7 +11,7 @@ from tondo.app.errors import Conflict, Unavailable
 
 @pytest.mark.parametrize(("name", "error"), [("checks", Conflict), ("cluster", Unavailable)])
 def test_pending_alert_checks_do_not_stop_a_deploy(name, error):
-    remote = Mock()
+    remote = Mock(_transport=Mock(is_local=False))
     remote.overview.return_value = {
         "needed": [{"kind": "Platform", "name": name, "text": "is not ready", "hint": ""}]
     }

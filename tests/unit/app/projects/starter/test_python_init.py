@@ -43,9 +43,7 @@ def read_files(folder: Path) -> dict[str, bytes]:
 def test_the_project_is_that_of_the_command(tmp_path: Path, orders: pd.DataFrame) -> None:
     folder, other = tmp_path / "a/shop", tmp_path / "b/shop"
     draft = tondo.init(folder, {"orders": orders}, predict="returned", label_delay=timedelta(2))
-    init_command.__wrapped__(
-        other, data=draft.data["orders"], predict="returned", label_delay="2d", written={}
-    )
+    init_command(other, data=draft.data["orders"], predict="returned", label_delay="2d")
     assert read_files(folder) == read_files(other)
     assert [service.name for service in draft.model.services] == [draft.model.service]
     assert "ordered_at (time=)" in repr(draft)

@@ -400,13 +400,13 @@ def test_a_rollout_must_fit_its_model_and_tier(
     resources = [r for r in load_path(shop).resources if r.kind not in ("Deployment", "Project")]
     project = make("Project", "shop", {"tier": tier})
 
-    def planned(spec: Any) -> tuple[str, ...]:
+    def planned(spec: Any) -> list[str]:
         deployment = make("Deployment", "fraud", {"family": FAMILY, **spec}, project="shop")
         return [*map(str, plan([], [*resources, project, deployment]).warnings)]
 
     with pytest.raises(DefinitionError, match=what):
         planned({"rollout": rollout})
-    assert planned({"rollout": {"by": ["card"]}}) == ()
+    assert planned({"rollout": {"by": ["card"]}}) == []
     assert len(planned({})) == (1 if tier == 1 else 0)
 
 

@@ -12,6 +12,7 @@ import pytest
 
 from tondo import Store
 from tondo.app.cli import run
+from tondo.app.client.local import local_store
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.governance.audit.service.log import list_changes
 from tondo.app.installation.compose import open_platform
@@ -28,7 +29,7 @@ def prompt(*variables: str, wording: object = "Hello") -> dict[str, Any]:
 
 @pytest.fixture
 def store(tondo_home: Path) -> Store:
-    return Store(open_platform())
+    return local_store(open_platform())
 
 
 @pytest.mark.sampled
