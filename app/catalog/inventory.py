@@ -6,9 +6,10 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource
+from tondo.app.catalog.row_origins import RowLineage
 from tondo.app.catalog.run_status import family_from_run_id
 from tondo.features.definitions.comparison import matches_fingerprint
 from tondo.features.definitions.library import Library
@@ -27,9 +28,6 @@ from tondo.features.definitions.views import (
 from tondo.features.language.derivation import feature_references
 from tondo.features.online.view_ids import base_view_id
 from tondo.features.values.dtypes import DType
-
-if TYPE_CHECKING:
-    from tondo.app.data.features import RowLineage
 
 T = TypeVar("T")
 KeyColumns = tuple[str, ...]

@@ -13,7 +13,6 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, product
-from typing import TYPE_CHECKING
 
 from tondo.app.catalog.inventory import (
     BatchTable,
@@ -23,15 +22,13 @@ from tondo.app.catalog.inventory import (
     OwnedVersion,
     ViewUse,
 )
+from tondo.app.catalog.row_origins import RowLineage
 from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.request_events import own_columns
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Entity, Source
 from tondo.features.definitions.views import FeatureView, joined_views
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import declared_table
-
-if TYPE_CHECKING:
-    from tondo.app.data.features import RowLineage
 
 KeyOwnership = dict[KeyColumns, bool | None]
 """Maps columns to whether they contain the entity's keys, or to None if undecided."""

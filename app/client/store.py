@@ -7,8 +7,11 @@ declared by their operations. A subject adds those that do more than call one.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 from typing import TYPE_CHECKING
 
+from tondo.app.client.arguments import project_paths
+from tondo.app.client.display import as_result
 from tondo.app.data.discovery import DiscoveryMethods
 from tondo.app.data.features import DataMethods
 from tondo.app.models.backtests import BacktestMethods
@@ -21,6 +24,7 @@ from tondo.app.serving.replay import ReplayMethods
 
 if TYPE_CHECKING:
     from tondo.app.governance.audit import WatchedChange
+    from tondo.app.projects.starter import DeployedProject
 
 _METHOD_HINTS = {
     "get_historical_features": "Use join(rows, features).",
@@ -58,6 +62,19 @@ class Store(
     def with_stored_names(self) -> Store:
         """Returns a client that takes stored names instead of project-relative names."""
         return Store(self._transport.with_stored_names())
+
+    def deploy(self, project: str | Path = ".") -> DeployedProject:
+        """Applies a project, loads its data, and serves each model's champion.
+
+        Like ``tondo deploy``, it starts a local platform, trains the models that have no champion,
+        and skips the steps that are done.
+
+        Args:
+            project: The project's directory.
+        """
+        from tondo.app.client.deploy_steps import deploy
+
+        return as_result(deploy(self, project_paths([project])[0], lambda _: None))
 
     def up(self) -> None:
         """Starts Ray and the platform's services."""

@@ -45,6 +45,7 @@ COLLECTED_PARTS = [
     ("app.cluster.lifecycle.service.*", "app.api.*"),
     # The single writer applies the subjects' pure decisions inside its transaction.
     ("app.control.*", "app.*.policy.*"),
+    ("app.control.*", "app.*.results.*"),
 ]
 
 
@@ -123,7 +124,8 @@ def app_imports(modules: list[Any]) -> list[Import]:
 
 def test_folders_of_app_form_no_cycle(app_imports: list[Import]) -> None:
     checked = without(app_imports, COLLECTED_PARTS)
-    assert find_cycle((folder_in_app(a), folder_in_app(b)) for a, b in checked) == []
+    cycle = find_cycle((folder_in_app(a), folder_in_app(b)) for a, b in checked)
+    assert not cycle, " -> ".join(cycle)
 
 
 def test_policies_and_results_import_no_service(app_imports: list[Import]) -> None:

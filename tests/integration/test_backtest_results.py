@@ -29,13 +29,16 @@ from tondo.training.trainers.sklearn import fit_sklearn
 def train(context, dataset):
     return fit_sklearn(DecisionTreeClassifier(max_depth=2, random_state=0), dataset)
 """
-_KILLED = """
-import os
+_KILL_IN_THIRD_FOLD = """
+import os, sys
+from tondo.app.cli import main
 
-def prepare(context):
-    if context.folder.name == os.environ.get("KILL_IN"):
+def kill(event, arguments):
+    if event == "os.mkdir" and str(arguments[0]).endswith("fold-2"):
         os.kill(os.getpid(), 9)
-    return steps.prepare(context)
+
+sys.addaudithook(kill)
+main()
 """
 
 
@@ -144,17 +147,16 @@ def test_only_unchanged_folds_are_reused(shop: BacktestShop) -> None:
 def test_a_killed_backtest_resumes(shop: BacktestShop) -> None:
     expected = shop.backtest()
     shutil.rmtree(shop.home / "steps")  # so the first run joins, and the second finds that join
-    shop.define(DELAYED, "prepare=prepare", code=_KILLED)
-    command = [sys.executable, "-m", "tondo.app.cli", "backtest", FAMILY, "--every", "7d", "--json"]
-    command += ["--from", f"{day(56):%F}", "--to", f"{day(77):%F}"]
+    arguments = ["backtest", FAMILY, "--every", "7d", "--json"]
+    arguments += ["--from", f"{day(56):%F}", "--to", f"{day(77):%F}"]
 
-    def run(**variables: str) -> Any:
-        env = {**os.environ, "TONDO_HOME": str(shop.home), **variables}
-        return subprocess.run(command, env=env, capture_output=True, check=False)
+    def run(*program: str) -> Any:
+        command, env = [sys.executable, *program, *arguments], {"TONDO_HOME": str(shop.home)}
+        return subprocess.run(command, env=os.environ | env, capture_output=True, check=False)
 
-    assert run(KILL_IN="fold-2").returncode == -signal.SIGKILL
+    assert run("-c", _KILL_IN_THIRD_FOLD).returncode == -signal.SIGKILL
     assert list(shop.home.rglob("backtest-work"))
-    result = orjson.loads(run().stdout)
+    result = orjson.loads(run("-m", "tondo.app.cli").stdout)
     assert (result["resumed_folds"], result["periods"]) == (2, expected["periods"])
     assert not list(shop.home.rglob("backtest-work"))
 

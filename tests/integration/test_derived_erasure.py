@@ -26,10 +26,11 @@ from tests.support.app.derived_shop import (
     write_project,
 )
 from tests.support.app.lineage_shop import LineageShop
+from tests.support.findings.acknowledging import acknowledge
+from tondo.app.catalog.row_origins import RowLineage, origin_summary_entry, record_origin
 from tondo.app.client.local import local_store
 from tondo.app.data.derived.service.table_run import TableRun, derive_table
 from tondo.app.data.features.service import lake as lake_service
-from tondo.app.data.features.service.origins import RowLineage, origin_summary_entry, record_origin
 from tondo.app.errors import Conflict
 from tondo.app.governance.erasure.service import job
 from tondo.app.installation.compose import open_platform
@@ -244,6 +245,7 @@ def test_a_frozen_view_of_a_champion_is_a_leftover(tmp_path, tondo, monkeypatch,
     shop = LineageShop(tmp_path)
     shop.train()
     shop.store.materialize("v")
+    acknowledge(shop.project, "p", "frozen-features:p.m")
     shop.edit((', "amount": int', ""), ("amount * 1", "second(ts)"))
     shop.derive()
     command = "features", "erase", "customer", "--key", "cid=customer-0", "--yes", "-o", "json"

@@ -20,6 +20,7 @@ from tests.support.app.labeled_shop import (
     purchase_rows,
     write_project,
 )
+from tests.support.findings.acknowledging import acknowledge
 from tests.support.findings.texts import finding_texts
 from tondo import open as open_store
 from tondo.app.access.roles import Identity, Role
@@ -135,7 +136,7 @@ def test_new_label_events_retrain_the_model(shop: LabeledShop, tondo: Tondo) -> 
         status = build_run_status("Unchanged", "", platform.clock.now(), {"by": "Schedule/retrain"})
         catalog.set_status("Run", requests[0].run_id, status)
         assert not start_due_runs()
-        shop.client.ingest("visits", purchase_rows(80, 100, seed=2))
+        shop.client.ingest("visits", purchase_rows(80, 100, seed=2), allow_duplicates=True)
         assert start_due_runs()
     assert "lake.visits changed" in requests[1].why
     assert "prepare" not in shop.train()["cached"]
@@ -171,6 +172,7 @@ def test_a_project_reads_its_applied_source_and_not_a_namesake(shop: LabeledShop
     folder = write_project(shop.folder.with_name("garden"))
     file = folder / "models/churn/model.py"
     file.write_text(file.read_text().replace(FAMILY, "garden.churn"))
+    acknowledge(folder, "garden", "unapplied-features:garden.inputs")
     shop.client.apply(folder)
     shop.client.ingest("garden/purchases", purchase_rows(0, 150))
     (folder / "definitions.py").write_text(DEFINITIONS.replace("lake.purchases", "lake.unapplied"))

@@ -6,6 +6,7 @@ import pytest
 
 from tests.support.app.replay_shop import FAMILY, ReplayShop, orders
 from tests.support.features.changing_tables import ChangingDelta
+from tests.support.findings.texts import finding_texts
 from tondo import features as f
 from tondo.app.errors import BadInput, TondoError
 from tondo.app.governance.erasure.service.job import erase
@@ -60,7 +61,7 @@ def test_checks_and_replays_follow_the_boundary_until_a_snapshot_expires(tmp_pat
     shop.table.expire()
     check = shop.store.check("risk")
     assert (check["left_out"], check["mismatches"]) == (320, 0)
-    assert "their snapshot has expired: version 1 of Delta table" in str(check)
+    assert "their snapshot has expired: version 1 of Delta table" in " ".join(finding_texts(check))
     assert reasons(shop.replay()).keys() == {"snapshot_expired"}
 
     # Streamed events that vanish are still reported as skew.

@@ -51,7 +51,8 @@ def test_a_model_keeps_its_code(
     (project / "models" / "fraud").mkdir(parents=True)
     (project / "models" / "fraud" / "model.py").write_text(f"import definitions\n{MODEL}")
     (project / "rates" / "rate.txt").write_text("2".ljust(20_000))
-    client, platform, upload = python_api.open(), open_platform(), tmp_path / "upload"
+    client, platform = python_api.open(), open_platform()
+    upload = platform.home.training / "upload"
     client.apply(project)
     client.ingest("payments", payments())
     monkeypatch.setattr(sending, "_MAX_BYTES", 10_000)

@@ -127,7 +127,7 @@ def test_a_function_that_fails_for_every_row_replaces_no_version(tmp_path: Path)
     (remark,) = reload(1)
     assert "tondo features materialize v --full" in remark
     assert "Correct the data" not in remark
-    assert (reload(30), table.values()) == ((), [435])
+    assert (reload(30), table.values()) == ([], [435])
 
 
 def test_features_that_never_recover_from_a_failure_get_a_warning(tmp_path: Path) -> None:

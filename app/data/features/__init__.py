@@ -51,14 +51,6 @@ if TYPE_CHECKING:
         unmaterialized_views,
     )
     from .service.online_records import read_online_records
-    from .service.origins import (
-        RowLineage,
-        creator_projects,
-        origin_summary_entry,
-        origins_from_summary,
-        read_origins,
-        record_origin,
-    )
     from .service.outage_snapshots import is_snapshot_due
     from .service.placement import placement_problems
     from .service.prediction_table import LakePredictions, LazyPredictions, prediction_tables

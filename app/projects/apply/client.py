@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from tondo.app.catalog.kinds import KINDS
 from tondo.app.client.arguments import (
@@ -29,9 +29,7 @@ if TYPE_CHECKING:
     from tondo.app.catalog.results import (
         ChangeSet,
     )
-    from tondo.app.client.store import Store
     from tondo.app.projects.apply.results import ProjectDiff, WrittenProject
-    from tondo.app.projects.starter import DeployedProject
     from tondo.features.definitions.views import Definition
     from tondo.training.canvas import CanvasModel
 
@@ -131,19 +129,6 @@ class ProjectMethods(Client):
             "findings": [],
         }
         return as_result(with_findings(result, self._omission_warnings(Path(folder))))
-
-    def deploy(self, project: str | Path = ".") -> DeployedProject:
-        """Applies a project, loads its data, and serves each model's champion.
-
-        Like ``tondo deploy``, it starts a local platform, trains the models that have no champion,
-        and skips the steps that are done.
-
-        Args:
-            project: The project's directory.
-        """
-        from tondo.app.client.deploy_steps import deploy
-
-        return as_result(deploy(cast("Store", self), project_paths([project])[0], lambda _: None))
 
     def _omission_warnings(self, folder: Path) -> list[Finding]:
         """Warns if the folder lacks parts of its project, which applying it would delete."""

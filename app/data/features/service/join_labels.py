@@ -11,10 +11,10 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.app.access.roles import Identity
+from tondo.app.catalog.row_origins import RowLineage
 from tondo.app.data.features.service.derived_state import derived_table_warnings
 from tondo.app.data.features.service.draft_sources import DraftSources
 from tondo.app.data.features.service.large_work import create_join
-from tondo.app.data.features.service.origins import RowLineage
 from tondo.app.errors import BadInput, DamagedData
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.stores.definitions import MetadataAndLake

@@ -11,6 +11,7 @@ import orjson
 import pyarrow as pa
 
 from tondo.app.catalog.derivations import derived_sources
+from tondo.app.catalog.row_origins import RowLineage, record_origin
 from tondo.app.data.features.results.joins import (
     CreatedTrainingSet,
     JoinSummary,
@@ -23,7 +24,6 @@ from tondo.app.data.features.results.joins import (
 from tondo.app.data.features.service.derived_state import derived_table_warnings
 from tondo.app.data.features.service.expired_rows import expired_join_warnings
 from tondo.app.data.features.service.large_work import create_join
-from tondo.app.data.features.service.origins import RowLineage, record_origin
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.home import Home
 from tondo.app.installation.pending_erasures import wait_for_erasures

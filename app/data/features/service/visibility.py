@@ -9,7 +9,7 @@ from pathlib import Path
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.chains import prediction_log_projects
 from tondo.app.catalog.resources import DEFINITIONS, Resource
-from tondo.app.data.features.service.origins import CREATOR_PREFIX, creator_projects, read_origins
+from tondo.app.catalog.row_origins import CREATOR_PREFIX, creator_projects, read_origins
 from tondo.app.data.features.service.retrieval import find_set
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform

@@ -13,7 +13,7 @@ from functools import cached_property
 from pathlib import Path
 
 from tondo.app.catalog.key_lineage import KeyLineage, KeyOwnership
-from tondo.app.data.features import RowLineage, creator_projects, read_origins
+from tondo.app.catalog.row_origins import RowLineage, creator_projects, read_origins
 from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.runs import SERVED_FEATURES_FILE
 from tondo.features.offline.training_set import SPINE_FILE, read_parquet_schema

@@ -14,7 +14,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.data.features import read_origins
+from tondo.app.catalog.row_origins import read_origins
 from tondo.app.governance.erasure.service.keyless_rows import cast_to_schema
 from tondo.app.governance.erasure.service.locations import LocationResult
 from tondo.app.governance.erasure.service.run_files import SPINE_COPIES

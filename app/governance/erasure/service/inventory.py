@@ -8,7 +8,8 @@ from typing import Any
 
 from tondo.app.catalog.inventory import INVENTORY_KINDS, BatchTable, Inventory, OwnedVersion
 from tondo.app.catalog.key_lineage import KeyLineage
-from tondo.app.data.features import kept_tables, origins_from_summary
+from tondo.app.catalog.row_origins import origins_from_summary
+from tondo.app.data.features import kept_tables
 from tondo.app.errors import TondoError
 from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.installation.stores.offline import OfflineStores

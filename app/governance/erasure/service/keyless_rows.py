@@ -14,7 +14,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.data.features import RowLineage
+from tondo.app.catalog.row_origins import RowLineage
 from tondo.app.governance.erasure.service.survey import Survey, covering_snapshots
 from tondo.features.definitions.subject import is_compound, match_known_rows
 from tondo.features.offline.training_set import read_parquet_schema

@@ -9,8 +9,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.access.roles import Identity
+from tondo.app.catalog.row_origins import RowLineage
 from tondo.app.catalog.view_versions import version_grid
-from tondo.app.data.features import RowLineage, check_derived_table
+from tondo.app.data.features import check_derived_table
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.installation.stores.definitions import MetadataAndLake

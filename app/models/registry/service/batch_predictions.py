@@ -14,17 +14,15 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.catalog.names import TABLE
+from tondo.app.catalog.row_origins import RowLineage, origin_summary_entry, origins_from_summary
 from tondo.app.catalog.store import Catalog
 from tondo.app.data.features import (
-    RowLineage,
     cast_spine_file,
     check_derived_table,
     check_table_is_whole,
     create_join,
     derived_sources_of_table,
     derived_table_warnings,
-    origin_summary_entry,
-    origins_from_summary,
     project_ingest_lock,
     select_runner,
 )

@@ -145,7 +145,7 @@ def describe(platform: MetadataAndLake, gallery: Gallery, version: ModelVersion)
 def _changed_tables(platform: OfflineStores, version: ModelVersion) -> list[str]:
     """Returns the input tables that had files ingested after the version was created."""
     # These load Arrow, which the other commands on models do not need.
-    from tondo.app.data.features import read_origins
+    from tondo.app.catalog.row_origins import read_origins
     from tondo.features.offline.loading.loaded_files import file_digests
 
     lineage, tables = version.lineage, set(version.lineage.snapshots)

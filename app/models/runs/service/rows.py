@@ -13,7 +13,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.catalog.resources import Resource
-from tondo.app.data.features import check_derived_table, create_join, record_origin
+from tondo.app.catalog.row_origins import record_origin
+from tondo.app.data.features import check_derived_table, create_join
 from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from tondo.app.data.features import RowLineage
+from tondo.app.catalog.row_origins import RowLineage
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Col
 from tondo.training.canvas import CanvasModel

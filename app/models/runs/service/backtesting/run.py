@@ -8,7 +8,8 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from tondo.app.data.features import derived_table_warnings, record_origin
+from tondo.app.catalog.row_origins import record_origin
+from tondo.app.data.features import derived_table_warnings
 from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import connect
 from tondo.app.models.runs.results import TrainingResult

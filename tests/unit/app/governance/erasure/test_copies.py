@@ -19,7 +19,7 @@ from tests.support.app.erasure_teams import apply, source, view
 from tests.support.app.erasure_world import NOON, held
 from tests.support.training.made_packages import put
 from tondo.app.catalog.resources import make
-from tondo.app.data.features.service.origins import CREATOR_PREFIX, RowLineage, record_origin
+from tondo.app.catalog.row_origins import CREATOR_PREFIX, RowLineage, record_origin
 from tondo.app.data.features.service.retrieval import JoinOptions, create_set
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.models.registry.service.batch_predictions import predict_rows
