@@ -1,12 +1,12 @@
 # Every habit of this repository. `make` alone lists them.
 
-PYTHON ?= python3
+PYTHON ?= python3.14
 VENV   := .venv
 BIN    := $(VENV)/bin
 READY  := $(VENV)/.ready
 TOOLS  := $(VENV)/.ready-dev
 NEWEST := $(VENV)/newest
-UV     := uv==0.13.9
+UV     := uv==0.14.1
 ROOMS  := actors app configs examples features genai_gateway serving training
 TYPES  := .types/tondo/__init__.py
 OUT    := dist
@@ -38,12 +38,12 @@ INPUTS = $(2) $(if $(shell find $(2) -cnewer $(1) 2>/dev/null),FORCE)
 help: ## list every target
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-setup: $(READY) ## create .venv to run Tondo (needs only Python 3.11 to 3.13)
+setup: $(READY) ## create .venv to run Tondo (needs only Python 3.14)
 
 $(READY): $(call INPUTS,$(READY),requirements.lock pyproject.toml hatch_build.py $(wildcard features/csrc/*))
-	@$(PYTHON) -c 'import sys; sys.exit(not (3, 11) <= sys.version_info < (3, 14))' || \
-		{ echo "Tondo needs Python 3.11 to 3.13. Hint: make $(MAKECMDGOALS) PYTHON=python3.11" >&2; exit 1; }
-	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info[:2] != (3, 14))' || \
+		{ echo "Tondo needs Python 3.14. Hint: install it, or name it: make $(MAKECMDGOALS) PYTHON=PATH" >&2; exit 1; }
+	@test -x $(BIN)/python3.14 || $(PYTHON) -m venv --clear $(VENV)
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check $(UV)
 	@$(PIP_SETTINGS); export VIRTUAL_ENV=$(CURDIR)/$(VENV); set -x; \
 		$(BIN)/uv pip install --quiet --no-deps --require-hashes -r requirements.lock && \
@@ -128,7 +128,7 @@ dist: setup ## build the wheel, the sources, the client's wheel and the image's 
 
 sbom: setup ## list the locked dependencies in dist/tondo.cdx.json, as CycloneDX
 	@mkdir -p $(OUT)
-	@$(PIP_SETTINGS); $(BIN)/uv tool run --quiet --from cyclonedx-bom==9.0.0 cyclonedx-py requirements \
+	@$(PIP_SETTINGS); $(BIN)/uv tool run --quiet --from cyclonedx-bom==9.0.2 cyclonedx-py requirements \
 		requirements.lock --pyproject pyproject.toml --output-file $(OUT)/tondo.cdx.json
 
 # By default, it lacks the large library by which XGBoost joins several GPUs.
@@ -141,9 +141,9 @@ env: setup ## make an environment at ENV with the packages INSTALL, as a user ha
 bench: setup ## run every benchmark and its baseline (one: make bench NAME=serving)
 	$(BIN)/tondo bench $(NAME)
 
-lock: setup ## update both lock files from pyproject.toml
+lock: setup ## lock the newest versions that pyproject.toml allows
 	@$(PIP_SETTINGS); compile="$(BIN)/uv pip compile --quiet --universal --generate-hashes \
-		--no-emit-index-url --no-header --python-version 3.11 pyproject.toml \
+		--no-emit-index-url --no-header --python-version 3.14 --upgrade pyproject.toml \
 		$(addprefix --no-emit-package ,$(FOR_GPUS))"; \
 		$$compile --extra dev -o requirements-dev.lock && \
 		$$compile --no-annotate --constraint requirements-dev.lock -o requirements.lock

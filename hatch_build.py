@@ -52,19 +52,19 @@ class Layout(BuildHookInterface):  # type: ignore[type-arg]
             files.update(_PLACES)
             if self._compile(folder / "native"):
                 files[str(folder / "native")] = prefix + _NATIVE_MODULE
-                build_data.update(pure_python=False, tag=f"cp311-abi3-{_platform_tag()}")
+                build_data.update(pure_python=False, tag=f"cp314-abi3-{_platform_tag()}")
 
     def _compile(self, module: Path) -> bool:
         """Compiles the C module for all versions of Python; false without a compiler or headers."""
         partial = module.with_suffix(f".{os.getpid()}")
-        command = [*shlex.split(os.environ.get("CC", "cc")), "-O3", "-shared", "-fPIC"]
+        command = [*shlex.split(os.environ.get("CC", "cc")), "-std=c23", "-O3", "-shared", "-fPIC"]
         command.append("-ffp-contract=off")  # on Arm, fused operations would round unlike Python's
         if sys.platform == "darwin":
             command += ["-undefined", "dynamic_lookup", f"-mmacosx-version-min={_OLDEST_MACOS}"]
         command += [f"-I{sysconfig.get_paths()['include']}", "-o", str(partial)]
         try:
             subprocess.run([*command, Path(self.root, _NATIVE_SOURCE), "-lm"], check=True)
-        except (OSError, subprocess.CalledProcessError):
+        except OSError, subprocess.CalledProcessError:
             module.unlink(missing_ok=True)  # an earlier build may not match the source
             self.app.display_warning("Nothing was compiled, so predictions will take longer.")
             return False

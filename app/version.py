@@ -49,5 +49,5 @@ def _git(*arguments: str) -> str:
     command = ["git", "--no-optional-locks", "--git-dir=.git", *arguments]
     try:
         return subprocess.run(command, cwd=_ROOT, capture_output=True, text=True, check=True).stdout
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return ""

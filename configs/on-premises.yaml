@@ -30,8 +30,8 @@ setup_commands:
     END
   # Python and all packages in the versions that Tondo is tested with.
   - |
-    curl -LsSf https://astral.sh/uv/0.13.9/install.sh | sh && cd ~/tondo &&
-    ~/.local/bin/uv venv --quiet --allow-existing --python 3.13.18 .venv &&
+    curl -LsSf https://astral.sh/uv/0.14.1/install.sh | sh && cd ~/tondo &&
+    ~/.local/bin/uv venv --quiet --allow-existing --python 3.14.8 .venv &&
     ~/.local/bin/uv pip install --quiet -c requirements-dev.lock -e '.[all]'
   # Applies to every shell, including `ray exec` and `ray attach`.
   - |
@@ -39,7 +39,7 @@ setup_commands:
     echo 'export PATH=~/tondo/.venv/bin:$PATH TONDO_CONFIG=~/tondo.yaml RAY_AUTH_MODE=token' >> ~/.bashrc
   # vLLM, for hosted language models, on machines with a GPU.
   - |
-    ! nvidia-smi >/dev/null 2>&1 || { ~/.local/bin/uv venv --quiet --allow-existing --python 3.13.18 ~/vllm &&
+    ! nvidia-smi >/dev/null 2>&1 || { ~/.local/bin/uv venv --quiet --allow-existing --python 3.14.8 ~/vllm &&
     ~/.local/bin/uv pip install --quiet --python ~/vllm 'vllm==0.33.*' && ln -sf ~/vllm/bin/vllm ~/tondo/.venv/bin/; }
 
 head_start_ray_commands:

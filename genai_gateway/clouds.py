@@ -126,7 +126,7 @@ def _google_token_fetcher(key: Secret) -> Callable[[], AccessToken]:
         try:
             data = orjson.loads(key.value)
             credentials = credentials_class.from_service_account_info(data, scopes=_GOOGLE_SCOPES)
-        except (ValueError, AttributeError):
+        except ValueError, AttributeError:
             raise ConfigurationError(
                 "the secret of a provider with auth: google is not the key of a service account",
                 "Point secret to the account's JSON key file, or remove auth to use an API key.",

@@ -49,7 +49,7 @@ def run_queue_wait_ns() -> int:
     """Returns the calling thread's total run queue wait (ns), or 0 if unavailable."""
     try:
         return int(_SCHEDSTAT_PATH.read_text().split()[1])
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return 0
 
 
@@ -82,6 +82,6 @@ def socket_wait_ms(connection: Any) -> int:
     try:
         info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_BYTES)
         (idle_ms,) = struct.unpack_from("=I", info, _LAST_DATA_RECV_OFFSET)
-    except (AttributeError, OSError, struct.error):  # no TCP, or not Linux
+    except AttributeError, OSError, struct.error:  # no TCP, or not Linux
         return 0
     return int(idle_ms)

@@ -1,8 +1,6 @@
 """The response to a prediction request. Times are RFC 3339 in UTC unless stated otherwise."""
 
-from typing import Any, NotRequired
-
-from typing_extensions import TypedDict
+from typing import Any, NotRequired, TypedDict
 
 PredictedValue = float | dict[str, float | None] | list[float | None] | None
 """A number, a number for each class, target or quantile, or an embedding."""

@@ -69,7 +69,7 @@ def _handle_server_metadata(predictor: Predictor, call: Call) -> Any:
 def _handle_model_ready(predictor: Predictor, call: Call) -> Any:
     try:
         get_ready_model(predictor, call.body.name, call.body.version)
-    except (NotFound, Unavailable):
+    except NotFound, Unavailable:
         return messages.ModelReadyResponse(ready=False)
     return messages.ModelReadyResponse(ready=True)
 

@@ -76,7 +76,7 @@ def _parse_int(name: str, value: Any) -> int:
     """Parses a command-line value as a 64-bit integer."""
     try:
         number = int(value)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         message = f"{name}={value} is not an integer"
         raise DefinitionError(message, f"Pass an integer, such as {name}=100.") from None
     if not -(2**63) <= number < 2**64:

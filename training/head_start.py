@@ -10,9 +10,8 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, NamedTuple, TypeVar, TypeVarTuple, cast
+from typing import Any, NamedTuple, TypeVarTuple, cast
 
-T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")
 
 
@@ -36,14 +35,16 @@ def head_starts() -> Iterator[None]:
         thread.shutdown(cancel_futures=True)
 
 
-def start_early(function: Callable[[*Arguments], object], *arguments: *Arguments) -> None:
+def start_early[*Arguments](
+    function: Callable[[*Arguments], object], *arguments: *Arguments
+) -> None:
     """Queues a call, whose arguments must not change. Does nothing outside ``head_starts``."""
     if scope := _scope.get():
         future = scope.thread.submit(lambda: function(*arguments))
         scope.calls.append(((function, *arguments), future))
 
 
-def result_of(function: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
+def result_of[*Arguments, T](function: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
     """Waits for this call if it has started early, and otherwise makes it."""
     scope, ids = _scope.get(), [id(function), *(id(each) for each in arguments)]
     for call, future in scope.calls if scope else ():

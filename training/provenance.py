@@ -142,6 +142,6 @@ def _run_git(directory: Path, *arguments: str) -> str | None:
     command = ["git", "--no-optional-locks", "-C", str(directory), *arguments]
     try:
         result = subprocess.run(command, capture_output=True, timeout=20, check=True)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
     return result.stdout.decode(errors="replace").rstrip("\n")

@@ -1,8 +1,6 @@
 """JSON data that training produces and the control API returns unchanged."""
 
-from typing import Any, NotRequired
-
-from typing_extensions import TypedDict
+from typing import Any, NotRequired, TypedDict
 
 
 class ModelAnswer(TypedDict):
@@ -79,7 +77,7 @@ class ModelOrigin(TypedDict, total=False):
     parents: list[str]
     held: str
     imported_by: str
-    origin: "ModelOrigin"
+    origin: ModelOrigin
 
 
 class TuningTrial(TypedDict):

@@ -154,7 +154,7 @@ class RunExecutor(Protocol):
         ...
 
 
-def execute_here(
+def execute_here[Result](
     work: RunWork[Result], model: CanvasModel, inputs: RunInputs, ports: RunPorts
 ) -> Result:
     """A ``RunExecutor`` that stays in this process."""

@@ -372,7 +372,7 @@ class StreamWorker:
                     return None
                 processor.start_head(version, draft, wait=False)
                 return processor
-        except (Unavailable, DamagedData):
+        except Unavailable, DamagedData:
             if processor is self._processor:
                 raise
             return None  # the next processor may have deleted the draft's files

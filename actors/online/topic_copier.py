@@ -75,7 +75,7 @@ class CopierClient:
             return ray.get(getattr(actor, method).remote(*arguments), timeout=timeout)
         except RayTaskError as error:
             raise error.cause from None
-        except (GetTimeoutError, RayActorError):
+        except GetTimeoutError, RayActorError:
             raise Unavailable("the topic consumer is not running", "Run: tondo status") from None
 
     def close(self) -> None:

@@ -177,7 +177,7 @@ class TokenVerifier:
 def _read_key_id(token: str) -> str | None:
     try:
         key_id = jwt.get_unverified_header(token).get("kid")
-    except (PyJWTError, ValueError, RecursionError):
+    except PyJWTError, ValueError, RecursionError:
         raise Unauthorized(
             "the token is neither a valid API key nor a single sign-on token",
             "Send an API key, or sign in: tondo login URL",

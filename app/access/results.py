@@ -1,8 +1,6 @@
 """Result types for sign-in settings and the caller's identity."""
 
-from typing import NotRequired
-
-from typing_extensions import TypedDict
+from typing import NotRequired, TypedDict
 
 
 class SignOnInfo(TypedDict):

@@ -29,7 +29,7 @@ class Signature:
                 bytes.fromhex(validate_public_key(self.key)[8:])
             )
             public_key.verify(bytes.fromhex(self.value), content)
-        except (BadInput, InvalidSignature, ValueError):
+        except BadInput, InvalidSignature, ValueError:
             return False
         return True
 

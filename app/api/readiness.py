@@ -29,5 +29,5 @@ def wait_for_route(url: str, prefix: str, timeout_s: float) -> bool:
 def _has_route(client: httpx.Client, prefix: str) -> bool:
     try:
         return prefix in client.get(_ROUTES_PATH).raise_for_status().json()
-    except (httpx.HTTPError, ValueError):  # the proxy is reloading, or has no routes yet
+    except httpx.HTTPError, ValueError:  # the proxy is reloading, or has no routes yet
         return False

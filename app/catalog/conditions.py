@@ -63,7 +63,7 @@ def evaluate(
     except (SyntaxError, ValueError) as error:
         reason = getattr(error, "msg", error)
         raise BadInput(f"{condition!r} is not a valid condition: {reason}", _EXAMPLE_HINT) from None
-    except (MemoryError, RecursionError):
+    except MemoryError, RecursionError:
         raise BadInput("the condition is nested too deeply", _EXAMPLE_HINT) from None
     return ConditionResult(result is True, evaluator.values)
 

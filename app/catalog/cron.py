@@ -41,7 +41,7 @@ def check_time_zone(zone: str) -> None:
     """Raises BadInput for an unknown time zone."""
     try:
         ZoneInfo(zone)
-    except (ZoneInfoNotFoundError, ValueError, OSError, RecursionError):
+    except ZoneInfoNotFoundError, ValueError, OSError, RecursionError:
         raise BadInput(
             f"unknown time zone {zone!r}", "Use a name such as America/New_York."
         ) from None

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource
 from tondo.app.catalog.row_origins import RowLineage
@@ -29,13 +29,12 @@ from tondo.features.language.derivation import feature_references
 from tondo.features.online.view_ids import base_view_id
 from tondo.features.values.dtypes import DType
 
-T = TypeVar("T")
 KeyColumns = tuple[str, ...]
 INVENTORY_KINDS = (*DEFINITIONS, "Chain", "Deployment", "ModelFamily", "Monitor", "Project")
 
 
 @dataclass(frozen=True, slots=True)
-class OwnedVersion(Generic[T]):
+class OwnedVersion[T]:
     """A current or past version of a definition or resource, with the project that owns it."""
 
     item: T

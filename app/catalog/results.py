@@ -1,9 +1,8 @@
 """API response types for resources, events and changes. Timestamps are RFC 3339 in UTC."""
 
-from typing import Any, NotRequired
+from typing import Any, NotRequired, TypedDict
 
 from pydantic import ConfigDict, with_config
-from typing_extensions import TypedDict
 
 from tondo.features.findings.finding import FindingData
 

@@ -116,7 +116,7 @@ def deployment_feature_plan(
     """Returns the feature plan of a deployment's model family, or None if it is not known yet."""
     try:
         return resolve(library, services[spec.family])
-    except (KeyError, TondoError):
+    except KeyError, TondoError:
         return None
 
 

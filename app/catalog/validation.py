@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import BaseModel, ValidationError
 
 from tondo.features.values.yaml_text import UnquotedScalar, parse_unquoted
 
 FieldPath = tuple[str | int, ...]
-Model = TypeVar("Model", bound=BaseModel)
 
 
 class Refused(ValueError):
@@ -21,7 +20,7 @@ class Refused(ValueError):
         self.hint = hint
 
 
-def validate_model(model: type[Model], data: Mapping[str, Any]) -> Model:
+def validate_model[Model: BaseModel](model: type[Model], data: Mapping[str, Any]) -> Model:
     """Validates data against a Pydantic model. Raises ValidationError.
 
     Unquoted scalars such as ``no`` or ``1e3`` remain strings in string fields. In other fields they

@@ -9,7 +9,7 @@ from decimal import Decimal
 from math import isnan
 from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeGuard, cast
+from typing import TYPE_CHECKING, Any, TypeGuard, cast
 from uuid import UUID
 
 from tondo.app.errors import BadInput
@@ -33,7 +33,7 @@ TimeRangeLike = date | str | tuple[date | TimestampLike, date | TimestampLike]
 """A time range: a day, a ``FROM/UNTIL`` string, or a (start, exclusive end) pair."""
 DurationLike = timedelta | str | int
 """A duration: a timedelta, a string such as ``7d``, or µs."""
-VersionLike: TypeAlias = "str | Mapping[str, Any] | CanvasModel"
+type VersionLike = str | Mapping[str, Any] | CanvasModel
 """A model version: ``FAMILY[:VERSION|@ALIAS]``, a run's result, or a model for its family."""
 
 

@@ -38,7 +38,7 @@ class Result(dict[str, Any]):
         return f"<table>{rows}</table>"
 
 
-def as_result(data: Row, wrap: Callable[[Any], Result] = Result) -> Row:
+def as_result[Row: Mapping[str, Any]](data: Row, wrap: Callable[[Any], Result] = Result) -> Row:
     """Reports the data's findings, and wraps it in a ``Result`` that keeps its static type."""
     result = wrap(with_project_severities(data, partial(read_project_section, "spec")))
     try:

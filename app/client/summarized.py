@@ -58,7 +58,7 @@ class SummarizedResult(Result):
     def _summary(self) -> Summary | None:
         try:
             summary = self._summarize(self)
-        except (LookupError, TypeError):  # its owner has edited the dict
+        except LookupError, TypeError:  # its owner has edited the dict
             return None
         findings = read_findings(self.get("result") or self)
         if codes := dict.fromkeys(f.code for f in findings if f.severity != "acknowledged"):
@@ -123,7 +123,7 @@ class SummarizedRun(SummarizedResult):
     def _figure(self) -> str:
         try:
             evaluation = self._store()._evaluation(format_version_arg(self))
-        except (TondoError, OSError):  # the rest of the summary needs no version and no platform
+        except TondoError, OSError:  # the rest of the summary needs no version and no platform
             return ""
         losses = {row["feature"]: row["permutation"] for row in evaluation["importances"]}
         return draw_bars(

@@ -97,7 +97,7 @@ def read_cluster(path: Path) -> Cluster | None:
     """
     try:
         cluster = Cluster(**orjson.loads(path.read_bytes()))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except (ValueError, TypeError) as error:
         raise DamagedData(

@@ -34,5 +34,5 @@ def reader_header() -> dict[str, str]:
 def _system_user() -> str:
     try:
         return getpass.getuser()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return "unknown"

@@ -90,7 +90,7 @@ def error_from_response(response: Any) -> TondoError:
         problem = response.json()
         message = str(problem.get("detail") or problem.get("title"))
         hint = str(problem.get("hint", ""))
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         message, hint = f"HTTP {response.status_code}: {response.text[:200]}", ""
     error_type = _ERRORS_BY_STATUS.get(response.status_code, AppError)
     if response.status_code == 500:

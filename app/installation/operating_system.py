@@ -24,7 +24,7 @@ def try_fix_limit(kind: int, value: int) -> bool:
     """Sets a resource's soft and hard limit. Returns False if the system refuses, or lacks it."""
     try:
         resource.setrlimit(kind, (value, value))
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return False
     return True
 

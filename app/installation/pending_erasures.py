@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, fields, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import orjson
 
@@ -34,7 +34,6 @@ from tondo.training.gallery.lock import WriterLock
 _FORMAT = 1
 _POLL_INTERVAL_S = 0.5
 RESUME_HINT = "Run: tondo features erasures --resume"
-T = TypeVar("T")
 _log = logging.getLogger("tondo.erasure")
 KeyColumnsByName = Mapping[str, Sequence[Sequence[str]]]
 """The sets of columns that hold the entity's key, for each table or view."""
@@ -122,7 +121,7 @@ def read_pending(home: Home) -> PendingErasures:
         return decode_pending(path.read_bytes(), str(path))
     except FileNotFoundError:
         return PendingErasures()
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise DamagedData(
             f"{path} is damaged",
             "Remove it, repeat any unfinished erasures, and materialize all views with --full.",
@@ -214,14 +213,14 @@ def wait_for_erasures(home: Home, loaded_table: str | None = None) -> None:
         threading.Event().wait(_POLL_INTERVAL_S)
 
 
-def retry_after_erasures(home: Home, action: Callable[[], T]) -> T:
+def retry_after_erasures[T](home: Home, action: Callable[[], T]) -> T:
     """Runs an action. If it is refused while an erasure is at work, repeats it afterward."""
     cache = PendingErasureCache(home)
     while True:
         before = cache.get()
         try:
             return action()
-        except (Conflict, ErasureInProgress):
+        except Conflict, ErasureInProgress:
             if cache.get() is before and not before.requests:  # else it may have just finished
                 raise
         wait_for_erasures(home)

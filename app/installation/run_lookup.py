@@ -21,7 +21,7 @@ def requested_family(folder: Path) -> str | None:
     """Returns the model family from a run folder's request file, or None if it is unreadable."""
     try:
         return str(orjson.loads((folder / REQUEST_FILE).read_bytes())["family"])
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return None
 
 

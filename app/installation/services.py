@@ -41,7 +41,7 @@ def enabled_services(home: Home) -> list[Service]:
         return [service for service in SERVICES if service.name in names]
     except FileNotFoundError:
         return []
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         hint = "Delete the file, then run tondo llm start or tondo mlflow start as needed."
         raise DamagedData(f"{home.services} is damaged", hint) from None
 

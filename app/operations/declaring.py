@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from functools import cached_property
 from importlib import import_module
-from typing import Any, Generic, NewType, ParamSpec, TypeVar, cast
+from typing import Any, NewType, ParamSpec, TypeVar, cast
 
 from pydantic import BaseModel, Field, ValidationError
 
@@ -58,7 +58,6 @@ NewFile = NewType("NewFile", str)
 """The path of an operation's output file. HTTP clients can download it afterward."""
 P = ParamSpec("P")
 R = TypeVar("R", covariant=True)
-Body = TypeVar("Body", bound=BaseModel)
 Page = NewType("Page", str)
 """An HTML page returned by an operation."""
 _FILE_SCHEMA: dict[str, Any] = {"format": "file"}
@@ -92,7 +91,7 @@ class Scope(Enum):
 
 
 @dataclass(frozen=True)
-class Operation(Generic[P, R]):
+class Operation[**P, R]:
     """A function exposed at an API path, with its required role.
 
     ``changes`` is true for write operations. If ``noted`` is set, every call is audited under that
@@ -311,7 +310,7 @@ def is_body_model(annotation: Any) -> bool:
     return isinstance(annotation, type) and issubclass(annotation, BaseModel)
 
 
-def validate_body(model: type[Body], body: Any) -> Body:
+def validate_body[Body: BaseModel](model: type[Body], body: Any) -> Body:
     """Validates a request body against its model. Raises BadInput."""
     try:
         return model.model_validate(body)

@@ -6,7 +6,6 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import TypeVar
 
 from tondo.app.access.roles import ALL_PROJECTS, KEY_PREFIX, Identity, Role
 from tondo.app.catalog.specs import AdapterSpec, DeploymentSpec
@@ -21,7 +20,6 @@ from tondo.app.operations.project_lookup import (
 from tondo.app.operations.project_quotas import quota_projects_in_path
 from tondo.serving.errors import Forbidden
 
-Row = TypeVar("Row")
 ANY_PROJECT = "any project"
 _NOT_FOUND_HINT = "Check the name and make sure that you have access to the project."
 _SUGGESTION_PATTERN = re.compile(r"\s*(Did you mean .*\?|Known (?!fields of )[\w ,]*: .*\.)")
@@ -123,7 +121,7 @@ def strip_suggestions(text: str) -> str:
     return _SUGGESTION_PATTERN.sub("", text)
 
 
-def filter_visible(
+def filter_visible[Row](
     rows: Iterable[Row], identity: Identity, get_project: Callable[[Row], str]
 ) -> list[Row]:
     """Filters rows to the projects that the caller can access."""

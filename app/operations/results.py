@@ -1,8 +1,6 @@
 """Result types for uploads and background work."""
 
-from typing import Any
-
-from typing_extensions import TypedDict
+from typing import Any, TypedDict
 
 
 class UploadedFile(TypedDict):

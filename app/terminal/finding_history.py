@@ -90,7 +90,7 @@ class FindingHistory:
         try:
             self._remove_old_files(path.parent)
             return json.loads(path.read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
 
     def _write(self, path: Path, data: object) -> bool:

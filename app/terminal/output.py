@@ -35,7 +35,9 @@ class Output(StrEnum):
 OutputOption = Annotated[Output, typer.Option("--output", "-o", help="The output format.")]
 
 
-def show_list(rows: Sequence[Row], columns: Columns[Row], output: Output, *, none: str) -> None:
+def show_list[Row](
+    rows: Sequence[Row], columns: Columns[Row], output: Output, *, none: str
+) -> None:
     """Prints rows in the chosen format. ``none`` is the message to print for an empty table."""
     if output is not Output.table:
         _show_data(list(rows), output)
@@ -79,7 +81,7 @@ def _show_data(data: Any, output: Output) -> None:
     typer.echo(format_json(data) if output is Output.json else format_yaml(data))
 
 
-def _show_table(rows: Sequence[Row], columns: Columns[Row]) -> None:
+def _show_table[Row](rows: Sequence[Row], columns: Columns[Row]) -> None:
     cells = [[one_line(format_cell(getter(row))) for getter in columns.values()] for row in rows]
     if sys.stdout.isatty() and len(cells) <= _MAX_RICH_ROWS:
         _show_rich_table([*map(one_line, columns)], cells)

@@ -35,7 +35,7 @@ ARG EXTRAS=llm
 COPY constraints.txt tondo-*.whl /opt/
 # Unlike pip, uv accepts constraints with hashes together with a wheel that has none.
 RUN python3 -m venv /opt/tondo \
-    && /opt/tondo/bin/pip install --quiet --no-cache-dir uv==0.13.9 \
+    && /opt/tondo/bin/pip install --quiet --no-cache-dir uv==0.14.1 \
     && /opt/tondo/bin/uv pip install --quiet --no-cache --compile-bytecode --python /opt/tondo \
         --constraint /opt/constraints.txt "$(ls /opt/tondo-*.whl)[$EXTRAS]"
 RUN useradd --uid 1000 --create-home --home-dir /var/lib/tondo tondo

@@ -11,14 +11,13 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass
 from multiprocessing import get_context
-from typing import Any, TypeVar
+from typing import Any
 
 import psutil
 
 from tondo.app.errors import BadInput, TondoError, Unavailable
 
 Json = dict[str, Any]
-Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +80,7 @@ def resident_bytes() -> int:
     return int(psutil.Process().memory_info().rss)
 
 
-def measure(
+def measure[Result](
     function: Callable[[], Result],
     read_memory: Callable[[], int] = resident_bytes,
     interval_s: float = 0.02,
@@ -111,7 +110,7 @@ def measure(
     return result, ResourceUsage(seconds, cpu_seconds, peak_memory, peak_memory - memory_before)
 
 
-def run_in_new_process(function: Callable[..., Result], *arguments: Any) -> Result:
+def run_in_new_process[Result](function: Callable[..., Result], *arguments: Any) -> Result:
     """Runs a function in a fresh interpreter, so earlier work cannot skew its memory use.
 
     Raises Unavailable if it fails, for example because the machine has too little memory.

@@ -95,7 +95,7 @@ def parse_response(status: int, content: bytes, latency_ms: float) -> TimedRespo
             level, version = data["degradation"]["level"], data["model"]["version"]
             return TimedResponse(latency_ms, int(version), int(level), data["predictions"][0])
         problem = f"{status}: {data.get('detail') or data.get('title')}"
-    except (orjson.JSONDecodeError, KeyError, TypeError, AttributeError, IndexError):
+    except orjson.JSONDecodeError, KeyError, TypeError, AttributeError, IndexError:
         problem = f"{status}: {content[:200]!r}"
     return TimedResponse(latency_ms, problem=problem)
 

@@ -501,7 +501,7 @@ def _read_future_events(reader: BinaryReader) -> FutureEvents:
             (tuple(reader.value()), tuple(_read_value(reader) for _ in range(reader.integer())))
             for _ in range(reader.integer())
         ]
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise damaged_partial_error() from None
 
 

@@ -6,7 +6,7 @@
 
 #pragma once
 
-#define Py_LIMITED_API 0x030B0000
+#define Py_LIMITED_API 0x030E0000
 #define PY_SSIZE_T_CLEAN
 #include <Python.h>
 

@@ -7,7 +7,7 @@ import os
 import re
 from dataclasses import dataclass
 from pathlib import PurePath
-from typing import Any, TypeAlias, get_args
+from typing import Any, get_args
 from urllib.parse import unquote
 
 from tondo.features.errors import DefinitionError
@@ -136,7 +136,7 @@ class Query:
         return f"{self.database}#{self.sql if self.is_table else digest}"
 
 
-ExternalLocation: TypeAlias = Parquet | Orc | Delta | Iceberg | Query
+type ExternalLocation = Parquet | Orc | Delta | Iceberg | Query
 """An external table. ``str()`` returns its unique address, which has no credentials."""
 EXTERNAL_TYPES: tuple[type[Any], ...] = get_args(ExternalLocation)
 

@@ -106,7 +106,7 @@ def validate_time(context: str, name: str, value: Any, zone: str | None) -> int 
     hint = f"Use a datetime with a time zone, or a string as in {name}='2025-01-06T00:00:00Z'."
     try:
         time = datetime.fromisoformat(value.isoformat() if isinstance(value, date) else value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise DefinitionError(f"{context}: {name}={value!r} is not a time", hint) from None
     micros = to_epoch_micros(time.replace(tzinfo=time.tzinfo or UTC))
     if time.tzinfo is not None:

@@ -153,5 +153,5 @@ def _copy_changes(
     try:
         changes = table.changes(previous.snapshot, snapshot, previous.bookmark, table.names())
         return [_copy_rows(r, table.source, scratch) for r in (changes.added, changes.removed)]
-    except (NotFound, UnknownChanges):
+    except NotFound, UnknownChanges:
         return None

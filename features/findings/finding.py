@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, fields
-from typing import Literal, TypeVar
-
-from typing_extensions import TypedDict
+from typing import Literal, TypedDict
 
 from tondo.features.errors import shorten
 from tondo.features.findings.codes import NOTES
 
 Severity = Literal["error", "warning", "note", "acknowledged"]
-Context = TypeVar("Context")
 
 
 class FindingData(TypedDict):
@@ -85,7 +82,7 @@ class Finding:
         }
 
 
-def run_checks(
+def run_checks[Context](
     checks: Iterable[Callable[[Context], Iterable[Finding]]], context: Context
 ) -> list[Finding]:
     """Returns the distinct findings of a list of checks."""

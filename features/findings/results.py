@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from tondo.features.findings.finding import Finding
 
-Result = TypeVar("Result", bound=Mapping[str, Any])
 _TEXT_KEYS = ("remarks", "warnings")
 """Where the results that earlier releases stored have their findings as text."""
 
@@ -19,17 +18,17 @@ def read_findings(result: Mapping[str, Any]) -> list[Finding]:
     return [Finding("uncategorized", text) for key in _TEXT_KEYS for text in result.get(key, ())]
 
 
-def convert_stored(result: Result) -> Result:
+def convert_stored[Result: Mapping[str, Any]](result: Result) -> Result:
     """Returns a stored result with ``findings`` in place of their text."""
     return set_findings(result, read_findings(result))
 
 
-def with_findings(result: Result, findings: Iterable[Finding]) -> Result:
+def with_findings[Result: Mapping[str, Any]](result: Result, findings: Iterable[Finding]) -> Result:
     """Returns a copy of a result with further findings, leaving out those that it already has."""
     return set_findings(result, [*read_findings(result), *findings])
 
 
-def set_findings(result: Result, findings: Iterable[Finding]) -> Result:
+def set_findings[Result: Mapping[str, Any]](result: Result, findings: Iterable[Finding]) -> Result:
     """Returns a copy of a result with only these findings."""
     data = [finding.data() for finding in dict.fromkeys(findings)]
     if not data and result.keys().isdisjoint(("findings", *_TEXT_KEYS)):

@@ -7,7 +7,7 @@ import os
 import re
 from collections.abc import Collection, Mapping
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 import pyarrow as pa
 
@@ -29,7 +29,6 @@ from tondo.features.system.boundary import boundary
 from tondo.features.values.dtypes import DType, dtype_of
 from tondo.features.values.naming import did_you_mean
 
-_Source = TypeVar("_Source", bound=Source)
 _TABLE = "the table"
 _TIME_NAME_PATTERN = re.compile(
     r"(?:^|[\W_]|(?=[A-Z][a-z]))(?i:timestamp|datetime|date|time|epoch|ts|dt|at)$"
@@ -41,9 +40,9 @@ _log = logging.getLogger("tondo")
 
 
 @boundary
-def with_frame_schema(
-    source: _Source, rows: Any, overrides: Mapping[str, Any], *, may_be_facts: bool
-) -> _Source:
+def with_frame_schema[AnySource: Source](
+    source: AnySource, rows: Any, overrides: Mapping[str, Any], *, may_be_facts: bool
+) -> AnySource:
     """Returns the source with a schema and a time zone with which it can ingest ``rows``.
 
     ``overrides`` are the types of some columns. Unless ``may_be_facts``, raises DefinitionError if

@@ -6,13 +6,11 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence, Sized
 from types import GeneratorType
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 
 from tondo.features.errors import BadInput
-
-Rows = TypeVar("Rows", bound=Sized)
 
 
 class _Read(NamedTuple):
@@ -26,7 +24,7 @@ _kept_rows = weakref.WeakKeyDictionary[Any, Any]()
 _reads = deque[_Read](maxlen=256)
 
 
-def read_once(rows: Any, read: Callable[[Any], Rows]) -> Rows:
+def read_once[Rows: Sized](rows: Any, read: Callable[[Any], Rows]) -> Rows:
     """Returns ``read(rows)``. Raises BadInput if an earlier call has used up the rows.
 
     A generator or an Arrow reader can never have other rows, so its rows are kept for as long as it

@@ -49,7 +49,7 @@ def read_field(text: str, path: JsonPath) -> str | None:
         if isinstance(value, float) and abs(value) >= 2**63:  # orjson rounds long integers
             return json.dumps(_follow(json.loads(text), path))
         return value if value is None or isinstance(value, str) else _format(value)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

@@ -25,7 +25,7 @@ def exact_sum(values: Sequence[float]) -> float:
     """Returns the correctly rounded sum."""
     try:
         return math.fsum(values) + 0.0
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return _divide_sum(values, 1)
 
 
@@ -37,7 +37,7 @@ def exact_mean(values: Sequence[float]) -> float:
         if not low or not math.fsum([*values, -high, -low]):
             (a, b), (c, d) = high.as_integer_ratio(), low.as_integer_ratio()
             return (a * d + c * b) / (b * d * len(values))
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         pass
     return _divide_sum(values, len(values))
 

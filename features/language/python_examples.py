@@ -45,7 +45,7 @@ def encode_examples(examples: Sequence[Mapping[str, Any]], parameters: Sequence[
     try:
         columns = [[row[parameter.name] for row in examples] for parameter in parameters]
         text = json.dumps(columns, default=_to_json)
-    except (IndexError, KeyError, TypeError):
+    except IndexError, KeyError, TypeError:
         raise DefinitionError(
             "examples= must list rows with a value for each parameter", hint
         ) from None

@@ -52,7 +52,7 @@ def parse_query(sql: str, inputs: tuple[tuple[str, tuple[str, ...]], ...]) -> Qu
     """Analyzes a query, given each input's columns. Returns None if it cannot be traced."""
     try:
         return Query(sql, dict(inputs))
-    except (SqlglotError, LookupError, RecursionError):
+    except SqlglotError, LookupError, RecursionError:
         return None
 
 

@@ -217,7 +217,7 @@ def ingest(
             snapshot = lake.append(
                 source.table, batches, digest=plan.digest, summary=plan.marks, check=check
             )
-        except (Conflict, FindingError):  # another process may have loaded the same files
+        except Conflict, FindingError:  # another process may have loaded the same files
             if again or not {*plan.digest.split()} <= lake.describe(source.table).digests:
                 raise
             return noop_report(lake, plan)

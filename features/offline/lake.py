@@ -6,7 +6,7 @@ import operator
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol
 
 import numpy as np
 import pyarrow as pa
@@ -290,12 +290,12 @@ class EraseResult:
     bytes: int = 0
 
 
-RowMatcher: TypeAlias = Callable[[pa.Table], Any]
+type RowMatcher = Callable[[pa.Table], Any]
 """A row predicate that returns a boolean Arrow array without nulls."""
-StepCallback: TypeAlias = Callable[[str], None]
+type StepCallback = Callable[[str], None]
 """Called with the name of each step of a long operation when the step begins."""
 
-ArrowRows: TypeAlias = pa.Table | Iterable[pa.Table]
+type ArrowRows = pa.Table | Iterable[pa.Table]
 """Rows to append: a table, or tables with the same columns that are written in order."""
 
 
@@ -311,7 +311,7 @@ class PendingRows(Protocol):
         ...
 
 
-CommitCheck: TypeAlias = Callable[[PendingRows], None]
+type CommitCheck = Callable[[PendingRows], None]
 """Called just before a commit, which it can prevent by raising an error."""
 
 
@@ -519,10 +519,7 @@ def to_arrow_expression(condition: Condition, arrow_type: pa.DataType) -> pc.Exp
     return _OPERATORS[condition.operator](pc.field(condition.column), operand)
 
 
-AnyLake = TypeVar("AnyLake", bound=Lake)
-
-
-def with_manifest_cache(lake: AnyLake) -> AnyLake:
+def with_manifest_cache[AnyLake: Lake](lake: AnyLake) -> AnyLake:
     """Returns a lake that is faster at listing the same files repeatedly, for use by one job."""
     cached_lake: AnyLake = getattr(lake, "with_manifest_cache", lambda: lake)()
     return cached_lake

@@ -106,7 +106,7 @@ def _prepare_for_csv(table: pa.Table) -> pa.Table:
             continue  # check_output rejects nested types
         try:
             table = table.set_column(index, field.name, _to_csv_column(table.column(index)))
-        except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
+        except pa.ArrowInvalid, pa.ArrowNotImplementedError:
             message = f"CSV cannot hold column {field.name!r} of type {field.type}"
             raise BadInput(message, "Use .parquet.") from None
     return table

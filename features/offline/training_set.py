@@ -224,7 +224,7 @@ def _read_recent_views(folder: Path) -> dict[str, tuple[str, str]]:
     try:
         entries = orjson.loads((folder / _RECENT_VIEWS_FILE).read_bytes())
         return {key: (str(set_id), str(digest)) for key, (set_id, digest) in entries.items()}
-    except (OSError, ValueError, TypeError, AttributeError):
+    except OSError, ValueError, TypeError, AttributeError:
         return {}
 
 

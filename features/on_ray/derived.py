@@ -46,7 +46,7 @@ class RayCluster:
         }
 
 
-def _run_with_limits(limits: Limits, task: Callable[[], Result]) -> Result:
+def _run_with_limits[Result](limits: Limits, task: Callable[[], Result]) -> Result:
     token = RESERVED.set(limits)
     try:
         return task()

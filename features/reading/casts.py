@@ -267,7 +267,7 @@ def _build_nested(
         return pa.MapArray.from_arrays(
             offsets, key_strings, typed_elements, to_arrow(dtype), mask=null_mask
         )
-    except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
+    except pa.ArrowInvalid, pa.ArrowNotImplementedError:
         raise column.column_error(f" is not {dtype}", "Use strings as keys.") from None
 
 
@@ -307,7 +307,7 @@ def _cast_json(column: ColumnContext, values: Sequence[Any], dtype: DType) -> pa
         return cast_column(column, pa.array(values), dtype)
     except BadColumn:
         raise
-    except (OverflowError, pa.ArrowInvalid):
+    except OverflowError, pa.ArrowInvalid:
         # Arrow rejects integers beyond 64 bits, and beyond 53 bits among floats.
         row = max(
             (i for i, v in enumerate(values) if type(v) is int),

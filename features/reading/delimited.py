@@ -78,7 +78,7 @@ class DelimitedRows(TextTableReader):
                 yield replace(batch, remarks=(*remarks, *batch.remarks))
                 first_row, remarks = first_row + len(columns[0]), ()
                 skipped_rows.clear()
-        except (BadInput, pa.ArrowInvalid, python_csv.Error):
+        except BadInput, pa.ArrowInvalid, python_csv.Error:
             check_quotes_once()  # a stray quote is the more useful explanation
             raise
         if remarks := remarks if fits_in_one_block else check_quotes_once():

@@ -116,7 +116,7 @@ def _is_mapping(value: Any, value_type: Any) -> bool:
 def _check_zone(name: str) -> None:
     try:
         zoneinfo.ZoneInfo(name)
-    except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
+    except zoneinfo.ZoneInfoNotFoundError, ValueError, OSError:
         hint = did_you_mean(name, zoneinfo.available_timezones(), "zones") if name else ""
         # The names closest to UTC+2 are UTC and Etc/GMT+2, and both mean other offsets.
         # Similar abbreviations, such as PST and MST, do too.

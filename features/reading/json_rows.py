@@ -8,7 +8,7 @@ import json
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import orjson
 import pyarrow as pa
@@ -49,7 +49,6 @@ _ROW_LABEL_PATTERN = re.compile(r"-?\d+|\d{4}-\d\d-\d\d.*")
 _JSON_FORMAT_HINT = "Use one JSON object per line, or an array of objects."
 NumberedRows = Iterator[tuple[int, int, dict[str, Any]]]
 """Yields each row's line number or position, its size in the file, and its values."""
-_Sized = TypeVar("_Sized", bound=tuple[int, int, Any])
 KeyCheck = Callable[[str, Sequence[str]], None]
 """A callback that receives a file position and the conflicting duplicate keys found there."""
 
@@ -140,7 +139,9 @@ class JsonRows(FileReader):
         )
 
 
-def _take(rows: Iterator[_Sized], max_rows: int, max_bytes: int) -> list[_Sized]:
+def _take[Sized: tuple[int, int, Any]](
+    rows: Iterator[Sized], max_rows: int, max_bytes: int
+) -> list[Sized]:
     """Returns the next rows, until either limit is reached."""
     batch = []
     for row in itertools.islice(rows, max_rows):
@@ -215,7 +216,7 @@ def _parse_single_object(file: DataFile, encoding: str) -> tuple[dict[str, Any] 
             duplicate_keys = (
                 find_duplicate_keys(text) if may_have_duplicate_keys(text, document) else []
             )
-    except (ValueError, pa.ArrowInvalid, OSError):
+    except ValueError, pa.ArrowInvalid, OSError:
         return None, []  # the error is reported when the rows are read
     return (document, duplicate_keys) if isinstance(document, dict) else (None, [])
 

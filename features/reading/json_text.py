@@ -22,7 +22,7 @@ def parse_json(text: bytes) -> Any:
             raise
         try:
             return json.loads(text)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             pass
         raise
 

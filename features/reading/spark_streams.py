@@ -39,7 +39,7 @@ def commit_filter(storage: FileSystem, folder: PurePosixPath) -> Callable[[str],
             with storage.open_input_stream(str(path)) as stream:
                 _version, *lines = stream.read().splitlines()
             names.update(unquote(orjson.loads(line)["path"].rpartition("/")[2]) for line in lines)
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             hint = "Restore the log, or copy the files that you need to another folder."
             raise BadInput(f"{path} is not a valid log of a Spark stream", hint) from None
     return names.__contains__

@@ -127,7 +127,7 @@ def _has_old_delta_files(
                 for change in (action[kind] for action in actions if action.get(kind)):
                     is_fully_live = kind == "add" and not change.get("deletionVector")
                     is_current[root / unquote(change["path"])] = is_fully_live
-    except (OSError, orjson.JSONDecodeError):
+    except OSError, orjson.JSONDecodeError:
         return True
     has_all_commits = commits[:1] == [f"{0:020}.json"]
     for file in files:
@@ -152,7 +152,7 @@ def _check_iceberg_files(address: str, metadata_path: str, names: set[str]) -> s
     try:
         table = StaticTable.from_metadata(metadata_path)
         tasks = {PurePosixPath(t.file.file_path).name: t for t in table.scan().plan_files()}
-    except (OSError, ValueError):  # a copy of a table still refers to the original's manifests
+    except OSError, ValueError:  # a copy of a table still refers to the original's manifests
         raise _stale_files_error(address, "an Iceberg", reader) from None
     if any(name not in tasks or tasks[name].delete_files for name in names):
         raise _stale_files_error(address, "an Iceberg", reader)

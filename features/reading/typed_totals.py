@@ -65,7 +65,7 @@ def _to_array(values: Any) -> pa.Array:
     if isinstance(values, list):
         try:
             values = pa.array(values)
-        except (pa.ArrowException, OverflowError, UnicodeEncodeError):  # such as All among years
+        except pa.ArrowException, OverflowError, UnicodeEncodeError:  # such as All among years
             strings = [None if value is None else ascii(value).strip("'") for value in values]
             return pa.array(strings, pa.string())
     if pa.types.is_dictionary(values.type):

@@ -61,7 +61,7 @@ class AttemptFile:
         """
         try:
             self._current_attempt = Attempt(**orjson.loads(self._path.read_bytes()))
-        except (OSError, ValueError, TypeError):
+        except OSError, ValueError, TypeError:
             self._current_attempt = Attempt()
         if not self._current_attempt.view and self._current_attempt.offset < offset:
             self._current_attempt = replace(self._current_attempt, is_open=False)

@@ -47,7 +47,7 @@ def keys_with_events(
                 ):
                     return None  # the stream worker converts it
                 keys.add(key_bytes(parts))
-    except (DamagedData, NotFound, Unavailable):
+    except DamagedData, NotFound, Unavailable:
         return None
     return {key for key in keys if key is not None}
 

@@ -233,7 +233,7 @@ def _convert_column(
     if set(map(type, values)) <= {_NONE_TYPE, _PYTHON_TYPES.get(dtype, _NONE_TYPE)}:
         try:
             return _to_array(values, dtype)
-        except (pa.ArrowInvalid, OverflowError, UnicodeEncodeError):
+        except pa.ArrowInvalid, OverflowError, UnicodeEncodeError:
             pass  # the loop below finds the invalid values
     valid_values = list(values)
     for row, value in enumerate(values):

@@ -87,7 +87,7 @@ class ConflictFinder:
         for batch in _batch_offsets([offset for offset in offsets if offset >= first_offset]):
             try:
                 events = self._log.read(self._partition, batch[0], batch[-1] - batch[0] + 1)
-            except (NotFound, DamagedData):
+            except NotFound, DamagedData:
                 continue  # the lake has its own copy, and an old event must not block new ones
             batch_offsets = set(batch)
             if events := [event for event in events if event.offset in batch_offsets]:

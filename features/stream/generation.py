@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 import pyarrow as pa
 
@@ -38,7 +38,7 @@ class JoinPosition:
     offsets: Sequence[int]
 
 
-JoinPositions: TypeAlias = Mapping[str, JoinPosition]
+type JoinPositions = Mapping[str, JoinPosition]
 """Read positions, by the joined view's role."""
 
 

@@ -12,7 +12,6 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from itertools import islice
-from typing import TypeVar
 
 import pyarrow as pa
 
@@ -59,7 +58,6 @@ from tondo.features.values.keys import key_bytes
 LogOpener = Callable[[Source], EventLog]
 Unlock = Callable[[], AbstractContextManager[None]]
 """Lets other threads use the processor during a ``with`` block."""
-Item = TypeVar("Item")
 _BATCH_CELLS = 10_000
 _PLACEHOLDER_HEADS = (Head(),)
 
@@ -305,7 +303,7 @@ class JoinedView:
         return self._reader.values(entry, time)
 
 
-def _read_unlocked(items: Iterator[Item], unlock: Unlock) -> Iterator[Item]:
+def _read_unlocked[Item](items: Iterator[Item], unlock: Unlock) -> Iterator[Item]:
     while True:
         with unlock():
             item = next(items, None)

@@ -125,7 +125,7 @@ class CheckpointSnapshots:
             for offset, digest in self._list_records():
                 try:
                     source = self._artifacts.path(digest)
-                except (DamagedData, NotFound):
+                except DamagedData, NotFound:
                     continue
                 replace_checkpoint(copy_dir, source)
                 erased_count += erase_cells(copy_dir, should_erase, byte_patterns)

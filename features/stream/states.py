@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import TypeAlias
 
 from tondo.features.algebra.compiled import Slots
 from tondo.features.algebra.state import EntityState
@@ -17,7 +16,7 @@ MAX_CACHED_ENTITIES = 100_000
 """The maximum number of states cached in memory between flushes."""
 _LARGE_SLOT_BYTES = 256
 """A busy entity with more bytes per aggregation is cached, so that only its last hop is packed."""
-CheckpointChanges: TypeAlias = Mapping[str, Sequence[tuple[bytes, bytes | None]]]
+type CheckpointChanges = Mapping[str, Sequence[tuple[bytes, bytes | None]]]
 """New values, by checkpoint space."""
 
 

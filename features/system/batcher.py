@@ -10,19 +10,16 @@ from concurrent.futures import Executor
 from contextlib import suppress
 from contextvars import Context
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 from tondo.features.system import fibers
 
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 _HOLD_GROWTH = 4
 _RESUMES_PER_ITERATION = 2
 """Callers resume a few at a time, so that a large batch does not hold up other requests."""
 
 
 @dataclass(slots=True, eq=False)
-class _Batch(Generic[Item, Result]):
+class _Batch[Item, Result]:
     """Items that run together."""
 
     loop: asyncio.AbstractEventLoop
@@ -33,7 +30,7 @@ class _Batch(Generic[Item, Result]):
     results: Sequence[Result] | Exception | None = None
 
 
-class Batcher(Generic[Item, Result]):
+class Batcher[Item, Result]:
     """Passes the items of concurrent fibers to ``run``, which returns a result for each.
 
     A batch starts at the end of the current event loop iteration, so a lone caller does not wait

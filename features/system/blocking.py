@@ -6,13 +6,9 @@ import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
-from typing import ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
-def outside_event_loop(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+def outside_event_loop[**P, T](function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Calls a function that refuses to run inside an event loop, such as ``asyncio.run``."""
     if not _has_event_loop():
         return function(*args, **kwargs)

@@ -13,14 +13,12 @@ from contextlib import suppress
 from functools import cache, wraps
 from pathlib import PurePath
 from types import FrameType
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, cast
 
 from tondo.features.errors import TondoError
 from tondo.features.system.extras import install_hint
 from tondo.features.system.wrong_arguments import diagnose_wrong_argument
 
-Arguments = ParamSpec("Arguments")
-Value = TypeVar("Value")
 _LIBRARY_FOLDERS = frozenset({"site-packages", "dist-packages"})
 _OS_HINTS: tuple[tuple[Any, str], ...] = (
     (FileNotFoundError, "Check the path. If a folder is missing, create it first."),
@@ -139,7 +137,9 @@ def _is_user_code(frame: FrameType) -> bool:
     return not (is_installed or package == "tondo" or package in sys.stdlib_module_names)
 
 
-def boundary(function: Callable[Arguments, Value]) -> Callable[Arguments, Value]:
+def boundary[**Arguments, Value](
+    function: Callable[Arguments, Value],
+) -> Callable[Arguments, Value]:
     """Decorator that converts exceptions from a function or its iterator to TondoErrors.
 
     Exceptions from user code and signature mismatches propagate unchanged.
@@ -160,7 +160,7 @@ def boundary(function: Callable[Arguments, Value]) -> Callable[Arguments, Value]
     return wrapper
 
 
-def _wrap_iterator(items: Iterator[Value]) -> Iterator[Value]:
+def _wrap_iterator[Value](items: Iterator[Value]) -> Iterator[Value]:
     try:
         yield from items
     except Exception as error:

@@ -7,10 +7,6 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import wraps
-from typing import ParamSpec, TypeVar
-
-Arguments = ParamSpec("Arguments")
-Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +55,7 @@ class ComputeMeter:
         return _total_time() - self._before + ComputeTime(gpu=gpu_seconds)
 
 
-def with_compute_time(
+def with_compute_time[**Arguments, Result](
     function: Callable[Arguments, Result], gpus: float = 0
 ) -> Callable[Arguments, tuple[Result, ComputeTime]]:
     """Wraps a function to also return its compute time, assuming ``gpus`` reserved GPUs."""

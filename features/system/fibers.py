@@ -14,15 +14,13 @@ import concurrent.futures
 import threading
 from collections.abc import Callable, Iterable
 from contextvars import Context, copy_context
-from typing import Any, TypeVar
+from typing import Any
 
 from greenlet import getcurrent, greenlet
 
 from tondo.features.system.deadline import NO_DEADLINE, Deadline, current_deadline, set_deadline
 from tondo.features.system.worker_pool import call_server
 
-T = TypeVar("T")
-Item = TypeVar("Item")
 _MAX_IDLE_FIBERS = 256
 _SUSPENDED = object()
 
@@ -46,7 +44,7 @@ class _ThreadState(threading.local):
 _thread = _ThreadState()
 
 
-def start(function: Callable[..., T], *arguments: Any) -> T | asyncio.Future[T]:
+def start[T](function: Callable[..., T], *arguments: Any) -> T | asyncio.Future[T]:
     """Calls a function in a fiber, with a copy of the current context.
 
     Returns the function's result, or a future for it if the function had to wait.
@@ -62,7 +60,7 @@ def start(function: Callable[..., T], *arguments: Any) -> T | asyncio.Future[T]:
     return fiber.outcome
 
 
-async def run(function: Callable[..., T], *arguments: Any) -> T:
+async def run[T](function: Callable[..., T], *arguments: Any) -> T:
     """Calls a function in a fiber. If the caller is canceled, the function still finishes."""
     result = start(function, *arguments)
     return await result if isinstance(result, asyncio.Future) else result
@@ -79,13 +77,13 @@ def has_waited() -> bool:
     return type(fiber) is _Fiber and fiber.outcome is not None
 
 
-def delegate(task: asyncio.Task[T]) -> T:
+def delegate[T](task: asyncio.Task[T]) -> T:
     """Waits for a task that continues the current request, which therefore stays active."""
     _suspend(task, None, NO_DEADLINE)
     return task.result()
 
 
-def wait(future: asyncio.Future[T], timeout_s: float | None = None) -> T:
+def wait[T](future: asyncio.Future[T], timeout_s: float | None = None) -> T:
     """Suspends the current fiber until a future is done, and returns its result.
 
     Raises TimeoutError without canceling the future, which other fibers may be waiting for.
@@ -97,7 +95,7 @@ def wait(future: asyncio.Future[T], timeout_s: float | None = None) -> T:
     return future.result()
 
 
-def wait_for_thread(future: concurrent.futures.Future[T], timeout_s: float | None = None) -> T:
+def wait_for_thread[T](future: concurrent.futures.Future[T], timeout_s: float | None = None) -> T:
     """Like ``future.result``, but a fiber is suspended instead of blocking its event loop."""
     if future.done():
         return future.result()
@@ -112,7 +110,7 @@ def wait_for_thread(future: concurrent.futures.Future[T], timeout_s: float | Non
     return future.result(0)
 
 
-def gather(function: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
+def gather[Item, T](function: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
     """Calls a function for each item; in a fiber, the calls wait concurrently."""
     if not can_wait():
         return [function(item) for item in items]
@@ -122,14 +120,14 @@ def gather(function: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
     return [each.result() if isinstance(each, asyncio.Future) else each for each in outcomes]
 
 
-def spawn(function: Callable[..., T], *arguments: Any) -> asyncio.Task[T]:
+def spawn[T](function: Callable[..., T], *arguments: Any) -> asyncio.Task[T]:
     """Starts a call that is independent of the current request, and may be left unawaited."""
     task = asyncio.create_task(run(function, *arguments), context=Context())
     task.add_done_callback(lambda done: done.cancelled() or done.exception())
     return task
 
 
-def _call_as_part(function: Callable[[Item], T], item: Item) -> T:
+def _call_as_part[Item, T](function: Callable[[Item], T], item: Item) -> T:
     """Calls a function under the request's deadline, without suspending the request itself."""
     set_deadline(current_deadline().detached())
     return function(item)

@@ -11,7 +11,6 @@ import os
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import TypeVar
 from urllib.parse import quote, urlsplit
 
 from pyarrow.fs import FileSystem, LocalFileSystem
@@ -22,8 +21,6 @@ _LOCAL_FS = LocalFileSystem()
 _LOCAL_URL_PREFIX = "file://"
 _MAX_CONCURRENT_READS = 8
 """The number of concurrent reads from object storage, where latency dominates."""
-_File = TypeVar("_File")
-_Result = TypeVar("_Result")
 _GCS_OPTIONS = "?retry_limit_seconds=60"
 _URI_OPTIONS_BY_SCHEME = {"s3": "?allow_delayed_open=true", "gs": _GCS_OPTIONS, "gcs": _GCS_OPTIONS}
 """PyArrow URI options that avoid extra S3 requests and 15-minute GCS retries."""
@@ -44,21 +41,21 @@ def is_local(location: str) -> bool:
     return isinstance(resolve_file_system(location)[0], LocalFileSystem)
 
 
-def read_with_prefetch(
-    read: Callable[[_File], _Result], files: Sequence[_File], location: str
-) -> Iterator[_Result]:
+def read_with_prefetch[File, Result](
+    read: Callable[[File], Result], files: Sequence[File], location: str
+) -> Iterator[Result]:
     """Yields ``read(file)`` for each file in order, prefetching if ``location`` is remote."""
     yield from (
         map(read, files) if is_local(location) else prefetch_map(read, files, _MAX_CONCURRENT_READS)
     )
 
 
-def prefetch_map(
-    function: Callable[[_File], _Result], items: Iterable[_File], max_workers: int
-) -> Iterator[_Result]:
+def prefetch_map[File, Result](
+    function: Callable[[File], Result], items: Iterable[File], max_workers: int
+) -> Iterator[Result]:
     """Maps a function over items in threads, in order, with a bounded number in flight."""
     with ThreadPoolExecutor(max_workers) as pool:
-        futures = deque[Future[_Result]]()
+        futures = deque[Future[Result]]()
         for item in items:
             if len(futures) == max_workers:
                 yield futures.popleft().result()

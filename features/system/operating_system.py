@@ -31,7 +31,7 @@ def cpu_delay_s(pid: int) -> float:
     """Returns how long a process has waited for a CPU, or 0 if the system does not say."""
     try:
         return int(Path(f"/proc/{pid}/schedstat").read_bytes().split()[1]) / 1e9
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return 0.0
 
 

@@ -17,7 +17,6 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cache, partial
 from pathlib import Path
-from typing import TypeVar
 
 from pyarrow import ArrowException, NativeFile
 from pyarrow.fs import FileInfo, FileSelector, FileSystem, FileType, LocalFileSystem
@@ -29,7 +28,6 @@ _MAX_CONCURRENT_COPIES = 8
 _CHUNK_BYTES = 8 << 20
 _MAX_RETRIES = 3
 _RETRYABLE_ERROR = "Failed to flush response stream"
-_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,7 +189,7 @@ def copy_recursive(source_fs: FileSystem, source: str, target_fs: FileSystem, ta
         list(pool.map(_retry_read, copy_tasks))
 
 
-def _retry_read(read: Callable[[], _Result]) -> _Result:
+def _retry_read[Result](read: Callable[[], Result]) -> Result:
     """Retries a read that the S3 client abandoned without retrying.
 
     This happens when S3's throttling response is larger than the requested range.

@@ -62,7 +62,7 @@ class WorkerPool(ThreadPoolExecutor):
             self._changed.notify_all()
 
 
-def call_server(function: Callable[[], T]) -> T:
+def call_server[T](function: Callable[[], T]) -> T:
     """Makes a blocking call. A pool worker gives up its slot while the call is stalled."""
     pool = _worker.pool
     return function() if pool is None else pool._call_server(function)

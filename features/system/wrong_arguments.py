@@ -48,7 +48,7 @@ def diagnose_wrong_argument(
     try:
         signature = inspect.signature(function)
         arguments = signature.bind(*args, **kwargs).arguments
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
     for name, argument in arguments.items():
         parameter = signature.parameters[name]

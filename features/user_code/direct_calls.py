@@ -62,7 +62,7 @@ def compare_with_original(
     rows = to_rows([array.take(positions) for array in arguments])
     try:
         captured = list(_call_captured(spec, dtypes, rows))
-    except (CallInterrupted, FunctionUnavailable):
+    except CallInterrupted, FunctionUnavailable:
         return None
     requests = [encode_rows(spec, dtypes, [row]) for row in rows[: len(captured)]]
     replies = _run_in_fork(

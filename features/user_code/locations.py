@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import orjson
 
@@ -16,7 +16,6 @@ from tondo.features.errors import Conflict, DamagedData, NotFound, TondoError, U
 if TYPE_CHECKING:
     from tondo.features.user_code.bundles import Bundle
 
-Result = TypeVar("Result")
 _STORES_VARIABLE = "_TONDO_CODE_STORES"
 _MAX_PASSED_STORES = 16
 _CAPTURED: dict[str, list[Bundle]] = {}
@@ -51,7 +50,7 @@ def store_variables() -> dict[str, str]:
     return {_STORES_VARIABLE: orjson.dumps(_store_locations()[:_MAX_PASSED_STORES]).decode()}
 
 
-def with_stores(task: Callable[..., Result]) -> Callable[..., Result]:
+def with_stores[Result](task: Callable[..., Result]) -> Callable[..., Result]:
     """Wraps a task, so that it has this process's stores wherever it runs."""
     return partial(_call_with_stores, _store_locations(), task)
 
@@ -105,7 +104,7 @@ def _store_locations() -> list[str]:
     return list(dict.fromkeys([*locations, *inherited_locations]))
 
 
-def _call_with_stores(
+def _call_with_stores[Result](
     locations: Sequence[str], task: Callable[..., Result], /, *arguments: Any, **options: Any
 ) -> Result:
     for location in reversed(locations):

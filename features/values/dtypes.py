@@ -41,7 +41,7 @@ def dtype_of(python_type: Any) -> DType:
         return f"list<{dtype_of(*get_args(python_type))}>"
     try:
         return _PYTHON_DTYPES[python_type]
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         name = getattr(python_type, "__name__", repr(python_type))
         raise DefinitionError(
             f"unsupported feature type {name}",

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TypeAlias
 
 from tondo.features.durations import DAY
 
-TimeRange: TypeAlias = tuple[int, int]
+type TimeRange = tuple[int, int]
 """A start time and an exclusive end time, in UTC µs."""
-Ranges: TypeAlias = tuple[TimeRange, ...]
+type Ranges = tuple[TimeRange, ...]
 START, END = -719_162 * DAY, 2_932_897 * DAY
 """The start of the year 1 and the end of the year 9999."""
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 import numpy as np
 import numpy.typing as npt
 
@@ -20,7 +18,6 @@ STANDARD_HOPS = (
     10 * MILLISECOND,
     MILLISECOND,
 )
-Time = TypeVar("Time", int, npt.NDArray[np.int64])
 
 
 def default_hop(window: int) -> int:
@@ -33,11 +30,11 @@ def resolve_hop(window: int, view_hop: int | None) -> int:
     return view_hop or default_hop(window)
 
 
-def floor_to_hop(time: Time, hop: int) -> Time:
+def floor_to_hop[Time: (int, npt.NDArray[np.int64])](time: Time, hop: int) -> Time:
     """Rounds ``time`` down (toward negative infinity) to a multiple of ``hop``."""
     return time // hop * hop
 
 
-def window_start(time: Time, window: int, hop: int) -> Time:
+def window_start[Time: (int, npt.NDArray[np.int64])](time: Time, window: int, hop: int) -> Time:
     """Returns the start of the window that ends at ``time``: ``floor(time - window, hop)``."""
     return floor_to_hop(time - window, hop)

@@ -95,7 +95,7 @@ class _BoundedLoader(yaml.SafeLoader):
         """Scans on. PyYAML's scanner does not check its numbers, as in ``"\\UFFFFFFFF"``."""
         try:
             return cast("Any", super()).fetch_more_tokens()
-        except (OverflowError, ValueError):
+        except OverflowError, ValueError:
             mark = cast("Any", self).get_mark()
             raise yaml.MarkedYAMLError(problem="a number is too large", problem_mark=mark) from None
 
@@ -152,7 +152,7 @@ class _BoundedLoader(yaml.SafeLoader):
         """Constructs a node's value. Raises YAMLError if it does not fit its tag."""
         try:
             return self._construct_value(node, deep)
-        except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError):
+        except ArithmeticError, AttributeError, LookupError, TypeError, ValueError:
             # PyYAML assumes that a value fits its tag, which `!!bool y` does not.
             raise _tag_mismatch_error(node) from None
 

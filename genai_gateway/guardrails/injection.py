@@ -188,5 +188,5 @@ def _deobfuscated_variants(text: str) -> Iterator[str]:
 def _decode_base64(text: str) -> str:
     try:
         return base64.b64decode(text + "=" * (-len(text) % 4), validate=True).decode()
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return ""

@@ -116,7 +116,7 @@ class SchemaCheck:
                 f"the model's response violates the schema at {path} ({error.validator})",
                 _SCHEMA_VIOLATION_HINT,
             ) from None
-        except (Unresolvable, RecursionError):
+        except Unresolvable, RecursionError:
             raise BadRequest(
                 "the response schema has an unresolvable reference or too many nested references",
                 "Put referenced schemas under $defs.",

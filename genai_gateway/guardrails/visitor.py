@@ -6,7 +6,7 @@ import json
 import re
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import orjson
 
@@ -32,8 +32,6 @@ from tondo.genai_gateway.conversation import (
 from tondo.genai_gateway.guardrails.schema_keywords import REASONING_EFFORTS
 
 JsonTransform = Callable[[str], str]
-_T = TypeVar("_T")
-_Texts = TypeVar("_Texts", bound=EmbeddingRequest)
 # The number of trailing characters retained to detect findings that span two text parts.
 MAX_FINDING_LENGTH = 4_096
 # Formats that providers need unchanged; anything else is scanned as text. The shortest images have
@@ -89,7 +87,7 @@ def visit_request(request: ChatRequest, visitor: Visitor) -> ChatRequest:
     return _replace_if_changed(request, new_fields)
 
 
-def visit_embedding(request: _Texts, visitor: Visitor) -> _Texts:
+def visit_embedding[Texts: EmbeddingRequest](request: Texts, visitor: Visitor) -> Texts:
     """Applies a visitor to an embedding request. Token IDs cannot be scanned."""
     inputs: list[str | list[int]] = []
     for n, text in enumerate(request.inputs):
@@ -117,7 +115,7 @@ def visit_response(response: Answer, visitor: Visitor) -> Answer:
     return _replace_if_changed(response, {"choices": choices})
 
 
-def _replace_if_changed(value: _T, fields: dict[str, Any]) -> _T:
+def _replace_if_changed[T](value: T, fields: dict[str, Any]) -> T:
     """Replaces dataclass fields, skipping the slow copy if nothing changes."""
     changes = {name: field for name, field in fields.items() if field != getattr(value, name)}
     return replace(value, **changes) if changes else value  # type: ignore[type-var]

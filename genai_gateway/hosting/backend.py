@@ -39,7 +39,7 @@ from tondo.genai_gateway.hosting.spec import (
 from tondo.genai_gateway.providers.openai import OpenAIAdapter
 from tondo.genai_gateway.upstreams.backend import Backend, PreparedChat, RemoteBackend
 
-Relay = Callable[[str, ServerRequest], AsyncGenerator[ResponsePart, None]]
+Relay = Callable[[str, ServerRequest], AsyncGenerator[ResponsePart]]
 """Sends a request to a replica of the named base model, and waits for one if necessary."""
 _SERVER_FIELDS = frozenset(
     {"lora", "id_slot", "n_predict", "n_cmpl", "kv_transfer_params", "ec_transfer_params"}
@@ -51,7 +51,7 @@ _MODEL_FIELD = re.compile(rb'(?<=[{,])"model": ?"[^"]*"')
 _QUOTED_ANSWER = re.compile(rb'(?<=[{,])"message":"Failed to parse input at (?:[^"\\]|\\.)*"')
 
 
-async def no_relay(server: str, request: ServerRequest) -> AsyncGenerator[ResponsePart, None]:
+async def no_relay(server: str, request: ServerRequest) -> AsyncGenerator[ResponsePart]:
     """The relay of a gateway that runs outside a platform."""
     yield ServerFailure(f"this gateway cannot reach {server}")
 
@@ -180,7 +180,7 @@ class _ReplicaUpstream:
 class _ReplicaResponse:
     """Reads a replica's response in a task of its own, so that ``close`` can cancel it."""
 
-    def __init__(self, parts: AsyncGenerator[ResponsePart, None], target: str) -> None:
+    def __init__(self, parts: AsyncGenerator[ResponsePart], target: str) -> None:
         self._model_field = b'"model":' + orjson.dumps(target)
         self.status = 0
         self.headers: Mapping[str, str] = {}
@@ -227,7 +227,7 @@ class _ReplicaResponse:
             raise part
         return part
 
-    async def _receive(self, parts: AsyncGenerator[ResponsePart, None]) -> None:
+    async def _receive(self, parts: AsyncGenerator[ResponsePart]) -> None:
         try:
             async for part in parts:
                 self._parts.put_nowait(part)

@@ -190,7 +190,7 @@ def _read_shape(file: Path) -> tuple[int, int]:
     try:
         fields = GGUFReader(file).fields
         prefix = fields["general.architecture"].contents()
-    except (ValueError, LookupError, OverflowError, MemoryError):
+    except ValueError, LookupError, OverflowError, MemoryError:
         raise HostingError(
             f"{file} is damaged or incomplete", "Copy or download it again."
         ) from None

@@ -34,7 +34,7 @@ def require_gpu_memory(model: str, weight_bytes: int) -> None:
     try:
         output = subprocess.run(command, capture_output=True, check=True, timeout=30).stdout
         available = sum(map(int, output.split())) << 20
-    except (OSError, subprocess.SubprocessError, ValueError):  # another maker's GPUs
+    except OSError, subprocess.SubprocessError, ValueError:  # another maker's GPUs
         return
     if weight_bytes > available:
         raise HostingError(

@@ -156,7 +156,7 @@ class Supervisor:
 
     async def _respond(
         self, server: Server, request: ServerRequest
-    ) -> AsyncGenerator[ResponsePart, None]:
+    ) -> AsyncGenerator[ResponsePart]:
         self._reject_control_tokens(request)
         body, ignored = select_options(orjson.loads(request.body), self._engine.options)
         body = self._engine.address(server, request.adapter, without_empty_prefill(body))

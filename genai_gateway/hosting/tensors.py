@@ -48,7 +48,7 @@ def list_tensors(path: Path) -> list[StoredTensor]:
             StoredTensor(name, (*e["shape"],), path, e["dtype"], 8 + length + e["data_offsets"][0])
             for name, e in header.items()
         ]
-    except (ValueError, LookupError, TypeError, AttributeError):
+    except ValueError, LookupError, TypeError, AttributeError:
         end, tensors = -1, []
     if end != path.stat().st_size:
         raise HostingError(f"{path} is damaged or incomplete", "Copy or download it again.")

@@ -90,7 +90,7 @@ class FeatureServiceClient:
                 problem = data["degradation"]["features"].get(name)
                 if problem not in (None, "stale", "ambiguous", "skewed"):
                     raise _unavailable_error(service, f"{name} cannot be read")
-        except (KeyError, IndexError, TypeError):
+        except KeyError, IndexError, TypeError:
             raise _unavailable_error(service, "unexpected response") from None
         return values
 

@@ -117,7 +117,7 @@ def retry_after_s(headers: Mapping[str, str], now: datetime) -> float:
 def _seconds_until(value: str, now: datetime) -> float:
     try:
         return max(0.0, (parsedate_to_datetime(value) - now).total_seconds())
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return 0.0
 
 

@@ -11,7 +11,6 @@ import re
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, replace
 from itertools import count
-from typing import TypeVar
 
 from tondo.genai_gateway.conversation import (
     Answer,
@@ -23,7 +22,6 @@ from tondo.genai_gateway.conversation import (
 )
 from tondo.genai_gateway.events import ToolStarted
 
-_T = TypeVar("_T")
 _DIGEST_LENGTH = 9
 _UNSAFE_CHARACTERS = re.compile(r"^[^A-Za-z_]+|[^A-Za-z0-9_-]+")
 
@@ -119,7 +117,7 @@ def fit_tool_names(
     return request, {new_name: name for name, new_name in new_names.items()}
 
 
-def rename_tool(item: _T, names: Mapping[str, str]) -> _T:
+def rename_tool[T](item: T, names: Mapping[str, str]) -> T:
     """Renames a tool, a tool call or the start of one. Anything else is returned unchanged."""
     if isinstance(item, (Tool, ToolCall, ToolStarted)) and item.name in names:
         return replace(item, name=names[item.name])

@@ -102,7 +102,7 @@ def _aggregate_records(lines: bytes) -> Iterator[tuple[Any, ...]]:
                 record["usage"],
             )
             amounts = 1, usage["input"], usage["output"], record["cost_nano_usd"]
-        except (orjson.JSONDecodeError, KeyError, TypeError):
+        except orjson.JSONDecodeError, KeyError, TypeError:
             continue  # `tondo llm audit` reports corrupt records
         if not record["model"]:
             continue  # rejected before a model was selected

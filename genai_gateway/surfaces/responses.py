@@ -250,7 +250,7 @@ def _parse_reasoning(data: Json) -> Part:
         try:
             payload = orjson.loads(encrypted_content)
             return Reasoning(str(payload["text"]), str(payload["signature"]))
-        except (orjson.JSONDecodeError, KeyError):
+        except orjson.JSONDecodeError, KeyError:
             pass
     return Opaque(OPENAI_RESPONSES, data)
 

@@ -20,7 +20,7 @@ async def resolve_host(host: str, port: int, private: bool) -> list[str]:
     loop = asyncio.get_running_loop()
     try:
         entries = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         raise UpstreamFailed("the upstream's hostname could not be resolved") from None
     addresses = list(dict.fromkeys(str(entry[4][0]) for entry in entries))
     allowed_addresses = [address for address in addresses if is_address_allowed(address, private)]

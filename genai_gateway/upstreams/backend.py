@@ -388,7 +388,7 @@ async def _next_chunk(chunks: AsyncIterator[bytes], is_complete: bool) -> bytes 
     try:
         async with asyncio.timeout(_DRAIN_TIMEOUT_S):
             return await anext(chunks, None)
-    except (TimeoutError, UpstreamFailed):
+    except TimeoutError, UpstreamFailed:
         return None
 
 
@@ -456,7 +456,7 @@ def _validate_media(media: Media) -> None:
         b64decode(media.data)
 
 
-def _parse_or_raise(read: Callable[[], _Parsed]) -> _Parsed:
+def _parse_or_raise[Parsed](read: Callable[[], _Parsed]) -> _Parsed:
     try:
         return read()
     except _PARSE_ERRORS as error:

@@ -235,7 +235,7 @@ class _Connection(asyncio.Protocol):
             return
         try:
             self._parser.feed_data(data)
-        except (httptools.HttpParserError, ValueError):
+        except httptools.HttpParserError, ValueError:
             self._fail("the upstream's response is not valid HTTP")
             self.abort()
 

@@ -61,7 +61,6 @@ _BAD_REQUEST_STATUSES = frozenset({400, 413, 422})
 RELAY_AFTER_S = 5.0
 
 _T = TypeVar("_T")
-_Start = TypeVar("_Start", Answer, StreamStarted)
 
 
 @dataclass(frozen=True, slots=True)
@@ -460,7 +459,9 @@ class _RelayStream:
         await _close_stream(self._stream)
 
 
-def _fill_metadata(start: _Start, target: Target, exchange: Exchange, clock: Clock) -> _Start:
+def _fill_metadata[Start: (Answer, StreamStarted)](
+    start: Start, target: Target, exchange: Exchange, clock: Clock
+) -> Start:
     """Fills in a missing ID, model name or timestamp on a response or start event."""
     if start.id and start.model and start.created_s:
         return start
@@ -483,7 +484,7 @@ async def _close_stream(stream: Stream) -> None:
         await close()
 
 
-async def race_with_delay(
+async def race_with_delay[T](
     call_primary: Callable[[], Awaitable[_T]],
     call_backup: Callable[[], Awaitable[_T]],
     after_s: float,
@@ -507,7 +508,7 @@ async def race_with_delay(
     return winner.result()
 
 
-async def _wait_for_first_success(tasks: list[asyncio.Future[_T]]) -> asyncio.Future[_T]:
+async def _wait_for_first_success[T](tasks: list[asyncio.Future[_T]]) -> asyncio.Future[_T]:
     """Returns the first task to succeed, or ``tasks[0]`` if they all fail."""
     pending: set[asyncio.Future[_T]] = set(tasks)
     while pending:
@@ -518,7 +519,7 @@ async def _wait_for_first_success(tasks: list[asyncio.Future[_T]]) -> asyncio.Fu
     return tasks[0]
 
 
-async def _cancel_tasks(
+async def _cancel_tasks[T](
     tasks: list[asyncio.Future[_T]], discard: Callable[[_T], Awaitable[None]]
 ) -> None:
     for task in tasks:

@@ -74,7 +74,7 @@ class DedicatedReplicaClient:
             while model not in self._handles:
                 try:
                     await asyncio.to_thread(self._connect, model)
-                except (KeyError, RayError, RayServeException):  # no such application yet
+                except KeyError, RayError, RayServeException:  # no such application yet
                     await asyncio.sleep(_RETRY_INTERVAL_S)
         return self._handles[model]
 

@@ -115,7 +115,7 @@ class Observer:
         try:
             self._connection.request("GET", "/-/healthz")
             self._connection.getresponse().read()
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             self._connection.close()
             return False
         return True

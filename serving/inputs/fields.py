@@ -126,7 +126,7 @@ def suggest_names(name: str, valid_names: Sequence[str]) -> str:
 def _parse_datetime(text: object, label: str) -> datetime:
     try:
         return datetime.fromisoformat(text)  # type: ignore[arg-type]
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise BadInput(
             f"{label} {text!r} is not a timestamp", f"Send {_EXAMPLES['time']}."
         ) from None

@@ -192,7 +192,7 @@ def _from_json(name: str, datatype: str, shape: tuple[int, ...], data: object) -
         values = np.array(data)
         if values.dtype == object:
             values = np.array(data, np.float64)  # there are nulls
-    except (ValueError, TypeError, OverflowError):
+    except ValueError, TypeError, OverflowError:
         raise BadInput(
             f"input {name!r}: data must contain only numbers, in rows of equal length"
         ) from None
@@ -216,7 +216,7 @@ def _reject_strings(name: str, data: list[Any]) -> None:
     try:
         for row in data if data and type(data[0]) is list else (data,):
             sum(row)
-    except (TypeError, OverflowError):
+    except TypeError, OverflowError:
         if not _collect_types(data, _MAX_RANK) <= _NUMERIC_TYPES:
             raise BadInput(f"input {name!r}: data must contain only numbers") from None
 

@@ -130,7 +130,7 @@ def load_state(path: Path) -> DesiredState | None:
         file = orjson.loads(content)
         if file["digest"] == _compute_digest(file["state"]):
             return DesiredState.of(file["state"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         pass
     raise DamagedData(
         f"{path} is damaged",

@@ -150,7 +150,7 @@ def _excluded_items(
     """Returns the items that the failed model excludes, which its fallback may not know of."""
     try:
         recommender = find_model(policy.model).recommender
-    except (UnknownModel, Unavailable):  # without its package, its lists are unknown
+    except UnknownModel, Unavailable:  # without its package, its lists are unknown
         return []
     if recommender is None or not recommender.plan.exclude:
         return []
@@ -163,7 +163,7 @@ def _constant_prediction(
     """Returns the fallback constant for every row, with errors as the features for the log."""
     try:
         plan = find_model(policy.model).plan
-    except (UnknownModel, Unavailable):
+    except UnknownModel, Unavailable:
         plan, rows, query_time = *_unchecked_rows(request), now
     else:
         rows, query_time = plan.read(request, now)

@@ -29,7 +29,7 @@ def parse_together(plan: RequestShape, requests: Iterable[Call], now: int) -> Pa
     for request in requests:
         try:
             rows, time = plan.read(orjson.loads(request.body), now)
-        except (BadInput, orjson.JSONDecodeError):
+        except BadInput, orjson.JSONDecodeError:
             continue
         if time == query_time or not rows_by_request:
             rows_by_request[request], query_time = rows, time

@@ -8,7 +8,7 @@ import time
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 LATENCY_BUCKETS_MS = (
     *(0.05, 0.1, 0.15, 0.2, 0.3, 0.4, 0.5, 0.75),
@@ -17,7 +17,6 @@ LATENCY_BUCKETS_MS = (
 ResponseLatencies = Mapping[tuple[str, int], Sequence[float]]
 """Response latencies (ms) by operation and status."""
 NO_LABELS: Mapping[str, str] = MappingProxyType({})
-T = TypeVar("T")
 _BUFFER_CAPACITY = 200_000
 _BATCH_SIZE, _PAUSE_S = 128, 0.001
 """Ray takes 1.5 µs per value, so export in batches with pauses to avoid stalling requests."""
@@ -169,5 +168,5 @@ def delta_exporter(
     return flush
 
 
-def _drain(queue: deque[T]) -> list[T]:
+def _drain[T](queue: deque[T]) -> list[T]:
     return [queue.popleft() for _ in range(len(queue))]

@@ -90,7 +90,7 @@ class Outbox(SpoolSink):
         for file in files:
             try:
                 yield from split_batch(file.read_bytes(), _UPLOAD_BYTES)
-            except (ValueError, msgpack.UnpackException):
+            except ValueError, msgpack.UnpackException:
                 self.damaged_files += 1
                 _log.error("the predictions in %s are damaged, and were not sent", file)
 

@@ -101,7 +101,7 @@ def _read_certificates(path: str | Path) -> list[x509.Certificate]:
 def _read_key(path: str | Path) -> PrivateKey:
     try:
         key = load_pem_private_key(_read(path), password=None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise BadInput(
             f"{path} is incomplete, has a password or contains no private key",
             "Save the key there in PEM format, without a password.",

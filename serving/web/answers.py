@@ -61,7 +61,7 @@ def _explains(predictor: Predictor, call: Call) -> Explain:
     name = call.arguments["model"]
     try:
         plan = predictor.model(name).plan
-    except (UnknownModel, Unavailable):
+    except UnknownModel, Unavailable:
         return may_explain
     if not may_explain(plan):
         patterns = (shlex.quote(each) for each in (f"models/{name}", f"features/{plan.service}"))
@@ -106,7 +106,7 @@ def _request_from_table(predictor: Predictor, name: str, table: pa.Table) -> Req
         raise BadInput('an Arrow request does not accept "k"', K_HINT)
     try:
         return table_to_request(predictor.model(name).plan, table)
-    except (UnknownModel, Unavailable):
+    except UnknownModel, Unavailable:
         if not predictor.has_fallback(name):
             raise
         return untyped_request(table)

@@ -251,7 +251,7 @@ def test_a_failure_concerns_one_creator_alone(gallery: SqlGallery) -> None:
             asked = replace(asked, inputs={"not JSON": object()})
         try:
             gallery.create(asked)
-        except (Conflict, TypeError):
+        except Conflict, TypeError:
             return False
         return True
 

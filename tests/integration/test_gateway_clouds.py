@@ -14,7 +14,7 @@ from base64 import b64encode
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 import anthropic
@@ -49,7 +49,6 @@ from tondo.genai_gateway.errors import ConfigurationError
 
 CHAT, MESSAGES = "chat/completions", "messages"
 NOWHERE = "127.0.0.1:1"
-_T = TypeVar("_T")
 TURN = {"model": "m", "max_tokens": 9, "messages": [{"role": "user", "content": "Hi"}]}
 WHOLE = {
     "id": "msg_1",
@@ -90,10 +89,10 @@ def asked(answer: Any, path: str, body: Any, **provider: Any) -> tuple[Got, list
     return got, requests
 
 
-def sent_by(client: Callable[[str], _T], answer: Answering) -> tuple[_T, Received]:
+def sent_by[T](client: Callable[[str], T], answer: Answering) -> tuple[T, Received]:
     """What a provider's own client makes of an answer, and the request that it sends."""
 
-    async def work() -> tuple[_T, Received]:
+    async def work() -> tuple[T, Received]:
         async with model_server(answer) as server:
             result = await asyncio.to_thread(client, server.url)
             return result, server.requests[0]

@@ -107,6 +107,6 @@ def test_no_trees_lead_out_of_the_memory(data: st.DataObject) -> None:
             choices,
         )
         trees.predict(np.ascontiguousarray(matrix), data.draw(st.integers(-1, 3)), scores)
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return
     assert np.isfinite(scores).all()

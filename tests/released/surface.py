@@ -149,7 +149,7 @@ def _members(cls: type[Any], path: str) -> Iterator[tuple[str, list[str]]]:
 def _parameters(function: Any) -> list[str]:
     try:
         parameters = inspect.signature(function).parameters.values()
-    except (TypeError, ValueError):  # not callable, or written in C
+    except TypeError, ValueError:  # not callable, or written in C
         return []
     names = []
     for parameter in () if isinstance(function, enum.EnumType) else parameters:

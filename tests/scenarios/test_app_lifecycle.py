@@ -130,6 +130,6 @@ def children_of(installation: Installation) -> list[int]:
     for process in psutil.process_iter():
         try:
             found += [process.pid] if process.environ().get("TONDO_HOME") == home else []
-        except (psutil.Error, OSError):
+        except psutil.Error, OSError:
             continue
     return found

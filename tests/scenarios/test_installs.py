@@ -16,7 +16,6 @@ from tests.support.app.hosted_models import ANTHROPIC_STREAM
 from tests.support.app.installation import REPLICA, installed
 from tests.support.app.manual import Reader, blocks, is_shown
 from tests.support.app.readme import follow_readme, type_line
-from tests.support.app.released_home import extract_all
 from tests.support.app.shop import DEPLOYMENT, prepare_home
 from tests.support.app.traffic import Traffic
 from tests.support.environments import LOCKED, create_environment, run_outside
@@ -82,7 +81,7 @@ def test_an_upgrade_by_the_manual_fails_no_prediction(
 ):
     run_outside(ROOT, "git", "archive", LAST_RELEASE, "-o", tmp_path / "old.tar")
     with tarfile.open(tmp_path / "old.tar") as archive:
-        extract_all(archive, tmp_path / "old")
+        archive.extractall(tmp_path / "old")
     python = create_environment(tmp_path / "env", f"{LOCKED} {tmp_path}/old")
     shop = shutil.copytree(shop_project, tmp_path / "shop")
     (tmp_path / "dist").symlink_to(dist)
@@ -118,14 +117,14 @@ def test_the_release_tools_accept_the_wheel_and_the_workflow(wheel, tmp_path):
     def run(*command):
         return run_outside(ROOT, *command, PATH=f"{tmp_path}/env/bin:/usr/bin:/bin")
 
-    assert "-cp311-abi3-linux_" in wheel.name
+    assert "-cp314-abi3-linux_" in wheel.name
     run("abi3audit", "--strict", wheel)
     run("auditwheel", "repair", "--wheel-dir", tmp_path, wheel)
-    assert len(list(tmp_path.glob("tondo-*-cp311-abi3-manylinux*.whl"))) == 1
+    assert len(list(tmp_path.glob("tondo-*-cp314-abi3-manylinux*.whl"))) == 1
     run("check-jsonschema", "--builtin-schema", "github-workflows", ".github/workflows/release.yml")
     for system, machine, tag in (("linux", "aarch64", "manylinux"), ("macos", "arm64", "macosx")):
         options = ("--platform", system, "--archs", machine, "--print-build-identifiers")
-        assert run("cibuildwheel", *options) == f"cp311-{tag}_{machine}"
+        assert run("cibuildwheel", *options) == f"cp314-{tag}_{machine}"
     make("sbom", f"OUT={tmp_path}")
     components = json.loads((tmp_path / "tondo.cdx.json").read_text())["components"]
     assert {"ray", "xgboost"} <= {each["name"] for each in components if each["version"]}

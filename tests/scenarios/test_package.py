@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(120
 
 OTHER = """
 [build-system]
-requires = ["hatchling==1.27.0"]
+requires = ["hatchling==1.33.0"]
 build-backend = "hatchling.build"
 [project]
 name = "somebody-elses"

@@ -100,7 +100,7 @@ class Machine:
                 verify=ssl.create_default_context(cafile=self.disk / home / "tls/ca.crt"),
                 trust_env=False,
             ).is_success
-        except (httpx.TransportError, FileNotFoundError):
+        except httpx.TransportError, FileNotFoundError:
             return False
 
     def open_ports(self) -> set[int]:

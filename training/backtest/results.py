@@ -1,8 +1,6 @@
 """The result of a backtest. Times are RFC 3339 in UTC, and ranges exclude their end."""
 
-from typing import Literal
-
-from typing_extensions import TypedDict
+from typing import Literal, TypedDict
 
 from tondo.features.findings.finding import FindingData
 

@@ -123,7 +123,7 @@ def read_entry_family(folder: Path) -> str:
     """
     try:
         return str(orjson.loads((folder / _RECORD_FILE).read_bytes()).get("family", ""))
-    except (OSError, orjson.JSONDecodeError):
+    except OSError, orjson.JSONDecodeError:
         return ""
 
 

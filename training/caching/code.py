@@ -119,7 +119,7 @@ def _parse_statements(source: bytes) -> list[_Statement]:
     """Parses a module, without its docstrings and what runs only in a script."""
     try:
         tree = ast.parse(source)
-    except (SyntaxError, ValueError):  # it cannot have been imported
+    except SyntaxError, ValueError:  # it cannot have been imported
         return []
     for node in [tree, *(n for n in ast.walk(tree) if isinstance(n, _DOCSTRING_NODES))]:
         if ast.get_docstring(node, clean=False) is not None:

@@ -29,7 +29,7 @@ def narrowed_row_remarks(
     try:
         training_sets = [load_training_set(folder) for folder in (champion_set, candidate_set)]
         old_rows, new_rows = (pq.read_table(each.spine) for each in training_sets)
-    except (NotFound, DamagedData, OSError, pa.ArrowInvalid):
+    except NotFound, DamagedData, OSError, pa.ArrowInvalid:
         return
     columns, time_column = identity_columns(old_rows, new_rows), training_sets[0].time_column
     for start, end in gaps:

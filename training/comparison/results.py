@@ -1,8 +1,6 @@
 """Result types for the comparison of served predictions (before) with a candidate's (after)."""
 
-from typing import Any, Literal
-
-from typing_extensions import TypedDict
+from typing import Any, Literal, TypedDict
 
 OutcomeResult = Literal["better", "worse", "same", "unclear"]
 

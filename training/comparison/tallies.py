@@ -126,7 +126,7 @@ class ColumnTally:
             return column.cast(pa.float64(), safe=False)
         try:
             return column.cast(self._values.type)
-        except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
+        except pa.ArrowInvalid, pa.ArrowNotImplementedError:
             self.has_mixed_types = True
             return pa.nulls(len(column))
 

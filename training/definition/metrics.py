@@ -84,7 +84,7 @@ class Metric:
             return True
         try:
             inspect.signature(self.compute).bind_partial(**{WEIGHT_ARGUMENT: None})
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return False
         return True
 

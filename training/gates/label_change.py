@@ -70,7 +70,7 @@ def _shared_labels(
         else:
             return None
         old_spine, new_spine = map(pq.read_table, paths)
-    except (NotFound, DamagedData, OSError, pa.ArrowInvalid):
+    except NotFound, DamagedData, OSError, pa.ArrowInvalid:
         return None
     columns = identity_columns(old_spine, new_spine)
     # Without a timestamp, the same key may refer to a later event with a different label.

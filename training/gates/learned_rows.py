@@ -121,7 +121,7 @@ def _in_training_set(
     try:
         spine = pq.read_table(training_set.spine)
         splits = [training_set.splits[name] for name in ("train", "validate")]
-    except (OSError, KeyError, pa.ArrowInvalid):
+    except OSError, KeyError, pa.ArrowInvalid:
         return None
     key_columns, time_column = identity_columns(spine, rows), training_set.time_column
     if not key_columns:

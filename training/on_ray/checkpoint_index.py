@@ -55,6 +55,6 @@ class CheckpointIndex(UserCallback):  # type: ignore[misc]
             with self._files.open_input_stream(path) as stream:
                 content: bytes = stream.read()
             orjson.loads(content)
-        except (FileNotFoundError, orjson.JSONDecodeError):
+        except FileNotFoundError, orjson.JSONDecodeError:
             return None
         return content

@@ -10,7 +10,6 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from importlib import import_module
-from typing import TypeVar
 
 from tondo.features.errors import DamagedData, Unfinished
 from tondo.features.system.child_failure import ChildFailure
@@ -30,7 +29,6 @@ _SETUP_VARIABLES = re.compile(
 """Environment variables needed to import libraries and install a model's requirements."""
 MAX_ATTEMPTS = 3
 BUSY_HINT = "The machine may be short of CPU or memory. Try again when it is less busy."
-T = TypeVar("T")
 _FAILURE_STATUS = 3
 """The exit status of a child whose output is a ChildFailure."""
 _CHILD_SCRIPT = f"from {__name__} import child_main; child_main()"
@@ -94,7 +92,7 @@ def _run(
     return subprocess.CompletedProcess(command, child.returncode, output)
 
 
-def with_retries(operation: Callable[[], T]) -> T:
+def with_retries[T](operation: Callable[[], T]) -> T:
     """Calls ``operation`` and retries on Unfinished, for at most ``MAX_ATTEMPTS`` attempts."""
     for _ in range(MAX_ATTEMPTS - 1):
         with suppress(Unfinished):

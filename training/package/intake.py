@@ -151,7 +151,7 @@ def read_input_names(path: Path) -> list[str]:
         return []
     try:
         return list(read_booster(path)["learner"].get("feature_names", ()))
-    except (LookupError, TypeError, ValueError, AttributeError, DamagedData):
+    except LookupError, TypeError, ValueError, AttributeError, DamagedData:
         return []  # the structure check reports the problem
 
 

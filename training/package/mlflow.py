@@ -130,7 +130,7 @@ def _check_layout(metadata: Any) -> None:
         for side in ("inputs", "outputs"):
             specs = json.loads((metadata.get("signature") or {}).get(side) or "[]")
             _column_names(specs, has_tensors=True)
-    except (AttributeError, KeyError, TypeError, ValueError):
+    except AttributeError, KeyError, TypeError, ValueError:
         raise ValueError("the signature must contain JSON lists of columns or tensors") from None
 
 

@@ -19,7 +19,7 @@ def score_table(name: str, package: Package, runtime: Runtime, table: pa.Table) 
     matrix = package.prepare_table(table)
     try:
         return runtime.predict(matrix)
-    except (TondoError, MemoryError):
+    except TondoError, MemoryError:
         raise
     except Exception as error:  # each library has its own errors
         failure = prediction_failure(name, error)

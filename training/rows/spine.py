@@ -256,7 +256,7 @@ def labels_to_float(model: CanvasModel, values: pa.Array | pa.ChunkedArray) -> A
         numbers = pc.if_else(pc.is_in(strings, pa.array(_TRUE_STRINGS)), "1", numbers)
     try:
         return pc.cast(numbers, pa.float64(), safe=False)
-    except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
+    except pa.ArrowInvalid, pa.ArrowNotImplementedError:
         raise invalid_label_error(model, pc.unique(values.drop_null()).to_pylist()) from None
 
 

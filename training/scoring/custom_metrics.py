@@ -81,7 +81,7 @@ def _call(
 def _to_numbers(metric: Metric, result: Any) -> Floats:
     try:
         return np.asarray(result).astype(np.float64, casting="same_kind", copy=False)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise MetricFailed(
             f"metric {metric} returned {reprlib.repr(result)}, which is not numeric",
             "Return numbers or booleans.",

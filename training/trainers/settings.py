@@ -90,7 +90,7 @@ def parameters_at_round(parameters: Mapping[str, Any], rounds: int) -> dict[str,
     try:
         for start, changes in schedule:
             active_parameters |= changes if start <= rounds else {}
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         message = f"the schedule {schedule!r} is not a list of [round, parameters] pairs"
         raise BadInput(message, "Use a schedule such as [[100, {eta: 0.1}]].") from None
     return active_parameters

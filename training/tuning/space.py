@@ -144,6 +144,6 @@ def _parse_number(text: str) -> float | None:
     for kind in (int, float):
         try:
             return number if math.isfinite(number := kind(text)) else None
-        except (OverflowError, ValueError):
+        except OverflowError, ValueError:
             continue
     return None

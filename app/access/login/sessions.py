@@ -152,7 +152,7 @@ def _load_session(url: str) -> _Session:
         return _Session(url, SignOnConfig(**data["offer"]), Tokens(**data["tokens"]))
     except FileNotFoundError:
         raise Unauthorized(f"you are not signed in to {url}", _login_hint(url)) from None
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         raise Unauthorized(f"{_session_file(url)} is damaged", _login_hint(url)) from None
 
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from typing import TypedDict
+
 from fastapi import Request
 from fastapi.responses import HTMLResponse
-from typing_extensions import TypedDict
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.console.charts import build_metric_charts, build_time_chart

@@ -1,8 +1,6 @@
 """Response types for the Model Context Protocol (MCP) server."""
 
-from typing import Any, Literal, NotRequired
-
-from typing_extensions import TypedDict
+from typing import Any, Literal, NotRequired, TypedDict
 
 
 class McpResponse(TypedDict):

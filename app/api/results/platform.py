@@ -1,9 +1,8 @@
 """Result types for platform metrics, console sign-in and the OpenAPI document."""
 
-from typing import Any
+from typing import Any, TypedDict
 
 from pydantic import ConfigDict, with_config
-from typing_extensions import TypedDict
 
 
 class RecentMetricSeries(TypedDict):

@@ -1,9 +1,8 @@
 """Response types for the proxied Ray Jobs API."""
 
-from typing import Any, NotRequired
+from typing import Any, NotRequired, TypedDict
 
 from pydantic import ConfigDict, with_config
-from typing_extensions import TypedDict
 
 
 class RayVersion(TypedDict):

@@ -1,8 +1,6 @@
 """Result types for restores and for erasures in backups."""
 
-from typing import NotRequired
-
-from typing_extensions import TypedDict
+from typing import NotRequired, TypedDict
 
 
 class LostChange(TypedDict):

@@ -1,6 +1,6 @@
 """The result of ``tondo capacity``. A ``monthly`` cost is null if a price is unknown."""
 
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 
 class CapacityLoad(TypedDict):

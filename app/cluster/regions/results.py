@@ -1,6 +1,6 @@
 """The result of ``tondo region``."""
 
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 
 class RegionStatus(TypedDict):

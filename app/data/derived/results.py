@@ -1,8 +1,6 @@
 """The result of deriving a table."""
 
-from typing import Literal, NotRequired
-
-from typing_extensions import TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from tondo.features.findings.finding import FindingData
 

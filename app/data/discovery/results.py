@@ -3,9 +3,7 @@
 The description types are ``@final`` so that ``"key" in description`` narrows the union.
 """
 
-from typing import NotRequired, final
-
-from typing_extensions import TypedDict
+from typing import NotRequired, TypedDict, final
 
 from tondo.app.catalog.results import DerivationFields
 from tondo.app.data.features import DerivedTableState, LatestStatistics

@@ -1,6 +1,6 @@
 """Result types for audit log operations. Timestamps are RFC 3339 in UTC."""
 
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 
 class AuditedAction(TypedDict):

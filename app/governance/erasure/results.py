@@ -1,9 +1,7 @@
 """Result types for erasure plans and proofs. Proofs from older releases omit some fields."""
 
 from collections.abc import Sequence
-from typing import Any, Literal, NotRequired, final
-
-from typing_extensions import TypedDict
+from typing import Any, Literal, NotRequired, TypedDict, final
 
 from tondo.app.cluster.backup import ErasedBackup
 

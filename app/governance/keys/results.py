@@ -1,8 +1,6 @@
 """Result types for API key operations. Timestamps are RFC 3339 in UTC."""
 
-from typing import NotRequired
-
-from typing_extensions import TypedDict
+from typing import NotRequired, TypedDict
 
 from tondo.features.findings.finding import FindingData
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from tondo.app.installation.audit_log.reads import record_reads
 from tondo.app.installation.cluster import require_connection
@@ -13,7 +12,6 @@ from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.other_nodes import home_placement
 from tondo.serving.reads import ReadCounter
 
-Counts = TypeVar("Counts")
 _REMOTE_REPEAT_S = 300.0
 """A write from another node may start a process on the head, so repeats must not cause many."""
 
@@ -25,7 +23,7 @@ def create_read_counter(platform: Platform) -> ReadCounter:
     return ReadCounter(write, _REMOTE_REPEAT_S) if is_remote else ReadCounter(write)
 
 
-def record_on_home_node(
+def record_on_home_node[Counts](
     record: Callable[[Platform, Counts], None], platform: Platform, counts: Counts
 ) -> None:
     """Calls ``record``, in a Ray task on the home's node if this one has only a copy."""
@@ -41,5 +39,5 @@ def record_on_home_node(
     ray.get(task.remote(record, str(platform.home.root), counts))
 
 
-def _record(record: Callable[[Platform, Counts], None], home: str, counts: Counts) -> None:
+def _record[Counts](record: Callable[[Platform, Counts], None], home: str, counts: Counts) -> None:
     record(platform_at(Path(home)), counts)

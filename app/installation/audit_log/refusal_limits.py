@@ -49,7 +49,7 @@ class RefusalLimits:
             return cls(
                 state["hour"], Counter(state["used"]), {_dedup_key(each): each for each in repeats}
             )
-        except (FileNotFoundError, ValueError, KeyError, TypeError):  # truncated by power loss
+        except FileNotFoundError, ValueError, KeyError, TypeError:  # truncated by power loss
             return cls()
 
     def to_json(self) -> bytes:

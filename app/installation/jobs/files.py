@@ -24,7 +24,7 @@ def latest_progress(folder: Path) -> tuple[str, int, int] | None:
     """Returns the last reported (step, done, total), or None."""
     try:
         step, completed_count, total = orjson.loads((folder / _PROGRESS_FILE).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return step, completed_count, total
 
@@ -55,7 +55,7 @@ def read_error(folder: Path) -> TondoError | None:
     """Returns the error that a job recorded, or None."""
     try:
         return deserialize_error(*orjson.loads((folder / _ERROR_FILE).read_bytes()))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

@@ -250,7 +250,7 @@ def _decode_submitter(payload: str) -> Submitter:
     try:
         data = orjson.loads(urlsafe_b64decode(payload))
         return Submitter(**{**data, "groups": tuple(data["groups"])})
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         message = f"the environment variable {SUBMITTER_VARIABLE} is not valid"
         raise SettingsError(
             message, "Unset it. Tondo sets it automatically for each job."

@@ -244,7 +244,7 @@ class OperationStore:
             process = psutil.Process(int(pid))
             is_same_process = process.create_time() == float(started_at)  # pids can be reused
             return process if is_same_process and process.status() != psutil.STATUS_ZOMBIE else None
-        except (FileNotFoundError, ValueError, psutil.NoSuchProcess):
+        except FileNotFoundError, ValueError, psutil.NoSuchProcess:
             return None
 
     def remove_expired(self) -> bool:

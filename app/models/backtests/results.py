@@ -1,6 +1,6 @@
 """Result types of backtest operations. ``tondo.training.backtest.results`` has the report."""
 
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 
 class BacktestPredictions(TypedDict):

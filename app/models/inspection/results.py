@@ -1,8 +1,6 @@
 """Result types for a version's evaluation and test rows, and for comparisons of runs."""
 
-from typing import Any
-
-from typing_extensions import TypedDict
+from typing import Any, TypedDict
 
 ROW_INDEX = "__row"
 """The column with each explained row's index among the test rows."""

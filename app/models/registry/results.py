@@ -4,9 +4,7 @@ String timestamps are RFC 3339 in UTC, and integer timestamps are UTC µs. A str
 the form ``FAMILY:VERSION``.
 """
 
-from typing import Any, NotRequired, final
-
-from typing_extensions import TypedDict
+from typing import Any, NotRequired, TypedDict, final
 
 from tondo.app.models.runs import PredictionCosts, TrainingResult
 from tondo.features.findings.finding import FindingData

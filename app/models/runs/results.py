@@ -1,8 +1,6 @@
 """Result types for training run operations. Timestamps are RFC 3339 in UTC."""
 
-from typing import Any, NotRequired, final
-
-from typing_extensions import TypedDict
+from typing import Any, NotRequired, TypedDict, final
 
 from tondo.features.findings.finding import FindingData
 from tondo.training.backtest.results import BacktestResult

@@ -1,8 +1,6 @@
 """Alert operation results and webhook payloads. Times are RFC 3339 in UTC."""
 
-from typing import NotRequired
-
-from typing_extensions import TypedDict
+from typing import NotRequired, TypedDict
 
 
 class _Alert(TypedDict):

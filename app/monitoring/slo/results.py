@@ -1,8 +1,6 @@
 """Result types for the SLO report. Fractions range from 0 to 1."""
 
-from typing import Literal
-
-from typing_extensions import TypedDict
+from typing import Literal, TypedDict
 
 HealthState = Literal["ok", "failing", "at risk", "down", "unknown"]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from tondo.app.catalog.kinds import KINDS
 from tondo.app.client.arguments import (
@@ -32,9 +32,6 @@ if TYPE_CHECKING:
     from tondo.app.projects.apply.results import ProjectDiff, WrittenProject
     from tondo.features.definitions.views import Definition
     from tondo.training.canvas import CanvasModel
-
-
-Changes = TypeVar("Changes", "ChangeSet", "ProjectDiff")
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,7 +170,7 @@ def _paths(arguments: Sequence[object]) -> list[Path]:
     return project_paths(each for each in flatten(arguments) if not _is_object(each))
 
 
-def _with_warnings(
+def _with_warnings[Changes: ("ChangeSet", "ProjectDiff")](
     changes: Changes, warnings: Sequence[Finding], paths: Sequence[object]
 ) -> Changes:
     """Adds the warnings about the files. Severities come from the files too, applied or not.

@@ -1,8 +1,6 @@
 """Result types for comparing, undoing and writing projects."""
 
-from typing import NotRequired
-
-from typing_extensions import TypedDict
+from typing import NotRequired, TypedDict
 
 from tondo.app.catalog.results import ChangeSet, ResourceDiff
 from tondo.features.findings.finding import FindingData

@@ -1,6 +1,6 @@
 """Response types for resource operations."""
 
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 from tondo.app.catalog.results import ResourceDocument, ResourceEvent, ResourceStatus
 from tondo.features.findings.finding import FindingData

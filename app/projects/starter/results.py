@@ -1,6 +1,6 @@
 """The result of ``tondo deploy``."""
 
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 from tondo.app.serving.deployments import PredictionExample
 from tondo.features.findings.finding import FindingData

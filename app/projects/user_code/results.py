@@ -1,6 +1,6 @@
 """API response types for the code in definitions."""
 
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 
 class MissingBundles(TypedDict):

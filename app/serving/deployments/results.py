@@ -1,8 +1,6 @@
 """Results of the operations on rollouts and served models. Times are RFC 3339 in UTC."""
 
-from typing import Any, NotRequired
-
-from typing_extensions import TypedDict
+from typing import Any, NotRequired, TypedDict
 
 from tondo.app.monitoring.quality import PendingOutcomes
 from tondo.features.findings.finding import FindingData

@@ -1,8 +1,6 @@
 """Results of the operations on experiments. Times are RFC 3339 in UTC unless stated otherwise."""
 
-from typing import NotRequired
-
-from typing_extensions import TypedDict
+from typing import NotRequired, TypedDict
 
 from tondo.app.monitoring.quality import PendingOutcomes
 

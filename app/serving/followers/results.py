@@ -1,8 +1,6 @@
 """The results of operations on followers, and the platform's responses to them."""
 
-from typing import Any, Literal, NotRequired
-
-from typing_extensions import TypedDict
+from typing import Any, Literal, NotRequired, TypedDict
 
 
 class ListedFollower(TypedDict):

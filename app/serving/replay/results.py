@@ -1,8 +1,6 @@
 """The report of a replay: the requests, their reproduction, and the candidate."""
 
-from typing import Literal, NotRequired
-
-from typing_extensions import TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from tondo.training.comparison.results import ReplayComparison
 

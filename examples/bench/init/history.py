@@ -6,11 +6,11 @@ Every frame has its time in the column ``TIME``. Results have the index of ``row
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import pandas as pd
 
-Frame: TypeAlias = Any
+type Frame = Any
 TIME, LABEL = "_time", "_label"
 DAY = pd.Timedelta(days=1)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
@@ -15,7 +15,7 @@ from tondo.features.algebra.exact import normalize
 from tondo.features.batch.digits import DIGIT_BITS, propagate_carries
 from tondo.features.batch.order import Ints, Mask
 
-Encoded: TypeAlias = pa.LargeBinaryArray
+type Encoded = pa.LargeBinaryArray
 """One byte string per row."""
 
 _BYTES = pa.large_binary()

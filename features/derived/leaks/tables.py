@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, TypeAlias
+from typing import Any
 
 import pyarrow as pa
 
@@ -13,9 +13,9 @@ from tondo.features.derived.database import column_list, open_database, query_ba
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.derived.row_files import scratch_layout
 
-Database: TypeAlias = Any
+type Database = Any
 """A DuckDB connection."""
-Row: TypeAlias = dict[str, Any]
+type Row = dict[str, Any]
 
 
 @contextmanager

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import reprlib
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
@@ -53,10 +53,7 @@ def require_int(function: str, value: Any, minimum: int, maximum: int | None = N
     raise _wrong_constant(function, value, f"an int {bounds}")
 
 
-Choice = TypeVar("Choice", str, bool)
-
-
-def require_choice(function: str, value: Any, *choices: Choice) -> Choice:
+def require_choice[Choice: (str, bool)](function: str, value: Any, *choices: Choice) -> Choice:
     """Returns one of the choices, or raises DefinitionError."""
     if isinstance(value, type(choices[0])) and value in choices:
         return choices[choices.index(value)]

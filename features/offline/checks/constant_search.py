@@ -70,7 +70,7 @@ def run_searches(searches: Sequence[ConstantSearch]) -> None:
     for table, expressions in searches_by_table.items():
         try:
             _search_table(table, expressions)
-        except (TondoError, pa.ArrowInvalid):  # an external table may have changed since the join
+        except TondoError, pa.ArrowInvalid:  # an external table may have changed since the join
             for search in expressions:
                 search.missing.clear()
 

@@ -230,7 +230,7 @@ class IcebergEvents(ExternalTable):
                 if location.is_file:
                     return _load_from_path(str(location.table))
                 return open_named_catalog(location.catalog).load_table(location.table)
-            except (NoSuchTableError, FileNotFoundError):
+            except NoSuchTableError, FileNotFoundError:
                 hint = _PATH_HINT if location.is_file else "Check its namespace, name and catalog."
                 raise NotFound(f"Iceberg table {location} not found", hint) from None
             except (ValidationError, ValueError) as error:

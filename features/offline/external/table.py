@@ -123,7 +123,7 @@ class ExternalSchema:
         """Whether a value can be a literal of a column's type."""
         try:
             pa.scalar(value, self.schema.field(column).type)
-        except (OverflowError, pa.ArrowException):
+        except OverflowError, pa.ArrowException:
             return False
         return value is not None and "\0" not in str(value)
 
@@ -348,7 +348,7 @@ class ExternalTable(ABC):
         try:
             ranges = self._changed_ranges(snapshot, latest, bookmark or self.bookmark(snapshot))
             return any(any(self._changed_files(*ends, ())) for ends in ranges)
-        except (UnknownChanges, NotFound):
+        except UnknownChanges, NotFound:
             return True
 
     def changes(

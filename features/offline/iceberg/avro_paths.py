@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import io
 from collections.abc import Callable, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 from pyiceberg.avro.decoder import new_decoder
 from pyiceberg.avro.encoder import BinaryEncoder
@@ -17,7 +17,7 @@ from pyiceberg.avro.reader import StructReader
 from pyiceberg.io import InputFile
 from pyiceberg.types import StructType
 
-FieldEdits: TypeAlias = Mapping[int, Callable[[Any], Any]]
+type FieldEdits = Mapping[int, Callable[[Any], Any]]
 """Maps field ids to functions that transform the field's string or integer value."""
 FILE_PATH_FIELD_ID, MANIFEST_PATH_FIELD_ID, MANIFEST_LENGTH_FIELD_ID = 100, 500, 501
 """Field ids of the specification."""

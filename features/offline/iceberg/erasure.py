@@ -13,7 +13,7 @@ from __future__ import annotations
 import itertools
 import uuid
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -46,9 +46,9 @@ from tondo.features.offline.iceberg.metadata_store import MetadataStore
 from tondo.features.offline.lake import EraseResult, RowMatcher, StepCallback
 from tondo.features.system.lake_files import fsync_files
 
-DataFileReader: TypeAlias = Callable[[DataFile, Sequence[str] | None], pa.Table]
+type DataFileReader = Callable[[DataFile, Sequence[str] | None], pa.Table]
 """Reads the given columns of a data file, or all columns for None."""
-_ManifestCounts: TypeAlias = dict[int | None, dict[str, int]]
+type _ManifestCounts = dict[int | None, dict[str, int]]
 """The summary counts of what each snapshot added, and under None those of all live files."""
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, TypeAlias
+from typing import Any
 
 import orjson
 from pyiceberg.table.metadata import TableMetadata, TableMetadataUtil
@@ -51,7 +51,7 @@ class SerializedList:
         return SerializedList([*self.items, *items], combined_json, self.digests | digests)
 
 
-SerializedLists: TypeAlias = Mapping[str, SerializedList]
+type SerializedLists = Mapping[str, SerializedList]
 EMPTY_LISTS: SerializedLists = dict.fromkeys(_GROWING_LISTS, SerializedList([]))
 
 

@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TypeAlias
 
 import numpy as np
 import pyarrow as pa
@@ -35,9 +34,9 @@ from tondo.features.offline.stored_events import EventTable
 from tondo.features.offline.tables.event_files import EventFile, EventFiles
 from tondo.features.system.lake_files import is_local, resolve_file_system
 
-TableOpener: TypeAlias = Callable[[Source, Lake, Mapping[str, int]], EventTable]
+type TableOpener = Callable[[Source, Lake, Mapping[str, int]], EventTable]
 """Opens a source's events, given the snapshots of the tables that it joins."""
-TimeSpan: TypeAlias = tuple[int, int]
+type TimeSpan = tuple[int, int]
 """The earliest and latest time, in UTC µs."""
 _ROWS_PER_FILE = 500_000
 """The approximate number of rows per file. A join task loads a whole file."""

@@ -144,7 +144,7 @@ def staged_join(
     return io_runner("write", write_output, [out])[0]
 
 
-def run_sequentially(
+def run_sequentially[Work, Result](
     stage: str, task: Callable[[Work], Result], work: Sequence[Work]
 ) -> list[Result]:
     """A ``StageRunner`` that runs tasks sequentially in this process."""
@@ -163,7 +163,9 @@ def collecting_failures(run: StageRunner, failures: FailureExamples) -> StageRun
     return run_stage
 
 
-def _run_collecting(task: Callable[[Work], Result], work: Work) -> tuple[Result, FailureExamples]:
+def _run_collecting[Work, Result](
+    task: Callable[[Work], Result], work: Work
+) -> tuple[Result, FailureExamples]:
     with collect_failures() as failures:
         return task(work), failures
 

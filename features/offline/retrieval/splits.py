@@ -129,7 +129,7 @@ def _convert_legacy_keys(keys: pa.Table) -> pa.Table:
         if _is_string_variant(field.type):
             try:
                 values = keys.column(index).cast(pa.int64())
-            except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
+            except pa.ArrowInvalid, pa.ArrowNotImplementedError:
                 values = keys.column(index).cast(pa.string())
             keys = keys.set_column(index, field.name, values)
     return keys

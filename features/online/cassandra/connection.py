@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import wait
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from cassandra import ConsistencyLevel, DriverException, policies
 from cassandra.auth import PlainTextAuthProvider
@@ -52,7 +52,6 @@ _DRIVER_ERRORS = (
     ConnectionBusy,
 )
 Row = tuple[Any, ...]
-T = TypeVar("T")
 
 
 class DataCenters:
@@ -399,7 +398,7 @@ class Database:
         return session
 
 
-def first_success(names: Sequence[str], run_query: Callable[[str], T]) -> T:
+def first_success[T](names: Sequence[str], run_query: Callable[[str], T]) -> T:
     """Tries each data center until one succeeds. Raises the last Unavailable if all fail."""
     for name in names[:-1]:
         with contextlib.suppress(Unavailable):

@@ -29,7 +29,9 @@ def counting_calls(run: StageRunner, counts: CallCounts) -> StageRunner:
     return run_stage
 
 
-def _run_counting(task: Callable[[Work], Result], work: Work) -> tuple[Result, CallCounts]:
+def _run_counting[Work, Result](
+    task: Callable[[Work], Result], work: Work
+) -> tuple[Result, CallCounts]:
     with count_calls() as counts:
         return task(work), counts
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeAlias
 
 import pyarrow as pa
 
@@ -15,7 +14,7 @@ from tondo.features.offline.joining.snapshots import columns_by_source
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Lake
 from tondo.features.online.log_cut import events_for_cut
 
-RejoinFunction: TypeAlias = Callable[[Source, pa.Table, int], pa.Table]
+type RejoinFunction = Callable[[Source, pa.Table, int], pa.Table]
 """A function that recomputes the joined columns of a source's events for a given cut."""
 
 

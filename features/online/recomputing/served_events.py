@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import TypeAlias
 
 import numpy as np
 import pyarrow as pa
@@ -21,7 +20,7 @@ from tondo.features.offline.shuffle.spill import SPILL_BUCKETS, SpillBuffer
 from tondo.features.online.recomputing.positions import Positions
 from tondo.features.online.served import Position
 
-ChunkReader: TypeAlias = Callable[[Sequence[str]], Iterable[pa.Table]]
+type ChunkReader = Callable[[Sequence[str]], Iterable[pa.Table]]
 """Returns the given columns of all events, in one or more chunks that fit in memory."""
 NEVER = 1 << 62
 _BUCKET_COLUMN = "__bucket"

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import redis
 
@@ -32,8 +32,6 @@ from tondo.features.online.redis.scripts import (
 )
 from tondo.features.online.sealing import damaged_data_error, seal_cell
 from tondo.features.online.store import Cell, batch_cells
-
-T = TypeVar("T")
 
 MAX_ATTEMPTS = 50
 """The maximum number of attempts under contention."""
@@ -199,7 +197,7 @@ class VersionCatalog:
         return retry_timeouts(lambda: self._client.hset(key, mapping=batch))  # type: ignore[arg-type]
 
 
-def retry_timeouts(write: Callable[[], T]) -> T:
+def retry_timeouts[T](write: Callable[[], T]) -> T:
     """Writes a batch, retrying on timeout so that one slow reply does not fail the piece."""
     for _ in range(_WRITE_ATTEMPTS - 1):
         with contextlib.suppress(redis.TimeoutError):

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import Context
 from itertools import chain, islice
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData, Unavailable
@@ -24,8 +24,6 @@ from tondo.features.system.batcher import Batcher
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.deadline import NO_DEADLINE, Deadline, current_deadline, set_deadline
 
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 Cells = Sequence[EntityCells | None]
 
 _MAX_BATCHES, _MAX_THREADS = 4, 64
@@ -40,7 +38,7 @@ class _Read(NamedTuple):
     at: int
 
 
-class _RoundTrips(Generic[Item, Result]):
+class _RoundTrips[Item, Result]:
     """Runs round trips in threads, and combines those of fibers. ``run`` answers each item.
 
     A caller stops waiting at its own deadline, but the round trip continues. Otherwise one client
@@ -174,6 +172,6 @@ def _newest_cut(cells: Cells) -> float:
     return max([each.version.cut for each in cells if each and each.version], default=float("-inf"))
 
 
-def _split(values: Iterable[Result], sizes: Iterable[int]) -> list[list[Result]]:
+def _split[Result](values: Iterable[Result], sizes: Iterable[int]) -> list[list[Result]]:
     remaining = iter(values)
     return [[*islice(remaining, size)] for size in sizes]

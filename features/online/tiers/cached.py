@@ -11,7 +11,7 @@ from concurrent.futures import Future
 from dataclasses import astuple, replace
 from hashlib import blake2b
 from itertools import chain
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData, Unavailable
@@ -99,8 +99,6 @@ _ABSENT_LENGTH = _LENGTH_STRUCT.pack(-1)
 _CACHE_KEY_BYTES = 20
 _STALL_US = SECOND // 20
 """How long a request waits for fresh versions if the cached ones are still usable."""
-Key = TypeVar("Key", bound=Hashable)
-Value = TypeVar("Value")
 
 
 def shared_cache_ttl(ttl_us: int, key: bytes, *, is_known: bool = True) -> int:
@@ -336,7 +334,7 @@ def unpack_result(name: bytes, raw: bytes, version: Version) -> tuple[EntityCell
     return EntityCells(version, cells[0], tuple(cells[1:]), tuple(positions)), fetched_at
 
 
-class SingleFlight(Generic[Key, Value]):
+class SingleFlight[Key: Hashable, Value]:
     """Coalesces concurrent fetches, so that a key that several threads need is fetched once."""
 
     def __init__(self) -> None:
@@ -384,7 +382,7 @@ class SingleFlight(Generic[Key, Value]):
         return values
 
 
-def _wait_for_fetch(future: Future[Value]) -> Value:
+def _wait_for_fetch[Value](future: Future[Value]) -> Value:
     """Waits for another request's fetch. Raises TimeoutError if the deadline is about to pass."""
     deadline = current_deadline()
     timeout_s = None if deadline is NO_DEADLINE else deadline.left() * 4 // 5 / SECOND

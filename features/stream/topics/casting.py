@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import pyarrow as pa
 
@@ -20,14 +20,13 @@ from tondo.features.reading.numbers import HINTS_BY_DTYPE
 from tondo.features.stream.topics.logical import InvalidValue
 from tondo.features.values.dtypes import DType, as_list
 
-Key = TypeVar("Key", bound=Hashable)
 _OPTION_PATTERN = re.compile(
     r"--(times|dates|decimal)(?: ([A-Z][\w/]+|\w+-first|serial|[mun]?s\b|[.,]))?"
 )
 """Matches CLI options in file hints, which are rewritten as source arguments for topics."""
 
 
-def convert_by_group(
+def convert_by_group[Key: Hashable](
     keys: Sequence[Key], values: list[Any], convert: Callable[[Key, list[Any]], list[Any]]
 ) -> list[Any]:
     """Groups values by key, converts each group, and returns results in the original order."""

@@ -149,7 +149,7 @@ def _reject_base64(value: Any) -> Any:
 def _try_convert(convert: Callable[[Any], Any], value: Any, dtype: DType) -> Any:
     try:
         return convert(value)
-    except (ArithmeticError, KeyError, TypeError, ValueError):
+    except ArithmeticError, KeyError, TypeError, ValueError:
         return InvalidValue(f"{value!r} is not {dtype}", "Fix the source's schema or the producer.")
 
 

@@ -135,7 +135,7 @@ def _wrap_logical_type(logical_type: type, value: Any) -> Any:
 def _apply_wrapper(wrap: _TypeWrapper | None, value: Any) -> Any:
     try:
         return value if wrap is None or value is None else wrap(value)
-    except (ArithmeticError, TypeError, ValueError):
+    except ArithmeticError, TypeError, ValueError:
         return InvalidValue(f"{value!r} does not match its schema")
 
 

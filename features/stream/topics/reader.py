@@ -162,5 +162,5 @@ class TopicReader:
 def _read_headers(message: Any) -> Sequence[tuple[str, bytes | None]]:
     try:
         return message.headers() or ()
-    except (UnicodeDecodeError, SystemError):  # a name that is not UTF-8 must not block the topic
+    except UnicodeDecodeError, SystemError:  # a name that is not UTF-8 must not block the topic
         return ()

@@ -121,7 +121,7 @@ def _instructions(code: CodeType) -> list[tuple[str, Any]]:
         elif not isinstance(argument, frozenset):
             argument = repr(argument)
         if each.opname not in _CALL_SETUP:
-            instructions.append((each.opname.replace("LOAD_METHOD", "LOAD_ATTR"), argument))
+            instructions.append((each.opname, argument))
     return instructions
 
 

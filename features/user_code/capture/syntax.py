@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import dis
 import inspect
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from types import CodeType
 from typing import Any
@@ -13,6 +13,9 @@ from typing import Any
 from tondo.features.errors import DefinitionError
 
 _FUNCTIONS = ast.FunctionDef | ast.AsyncFunctionDef
+_CLASS_LOADS = frozenset({"LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS"})
+_PARTS_OF_A_STATEMENT = ("<genexpr>", "<generic parameters", "__annotate__")
+"""Scopes that count as run at once. Libraries read a class's annotations when it is defined."""
 _Position = tuple[int | None, int | None]
 
 
@@ -49,11 +52,11 @@ class GlobalUses:
     immediate: set[_Position] = field(default_factory=set)
     assigned: set[str] = field(default_factory=set)
 
-    def scan(self, code: CodeType, is_immediate: bool = True) -> None:
-        """Adds the uses in a code object."""
-        class_variables = set()
+    def scan(self, code: CodeType, is_immediate: bool = True, outer: Iterable[str] = ()) -> None:
+        """Adds the uses in a code object. ``outer`` has the variables of a class around it."""
+        class_variables = set(outer)
         for each in dis.get_instructions(code):
-            is_outer_name = each.opname == "LOAD_NAME" and each.argval not in class_variables
+            is_outer_name = each.opname in _CLASS_LOADS and each.argval not in class_variables
             if each.opname == "STORE_NAME":
                 class_variables.add(each.argval)
             elif each.positions and (is_outer_name or each.opname.endswith("_GLOBAL")):
@@ -66,8 +69,8 @@ class GlobalUses:
         for inner in code.co_consts:
             if isinstance(inner, CodeType):
                 is_class = not inner.co_flags & inspect.CO_OPTIMIZED
-                is_comprehension = inner.co_name.endswith(("comp>", "expr>"))
-                self.scan(inner, is_immediate and (is_class or is_comprehension))
+                runs_at_once = is_class or inner.co_name.startswith(_PARTS_OF_A_STATEMENT)
+                self.scan(inner, is_immediate and runs_at_once, () if is_class else class_variables)
 
 
 Resolver = Callable[[str, list[str], bool], str]

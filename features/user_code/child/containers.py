@@ -139,7 +139,7 @@ def split_fields(result: Any, names: list[str]) -> list[Any] | None:
         return None
     try:
         return [result[name] for name in names]
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise WrongResult(f"did not return all of the columns {', '.join(names)}") from None
 
 

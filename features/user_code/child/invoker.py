@@ -215,7 +215,7 @@ class Invoker:
                 record = [record[name] for name in self._fields]
             elif type(record) is not tuple or len(record) != len(self._fields):
                 record = [getattr(record, name) for name in self._fields]
-        except (KeyError, AttributeError):
+        except KeyError, AttributeError:
             fields = ", ".join(self._fields)
             raise WrongResult(
                 f"returned {describe(record)} instead of the fields {fields}"

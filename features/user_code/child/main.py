@@ -47,7 +47,7 @@ def main() -> None:
             _serve(reader, writer)
     except MemoryError:
         os._exit(OUT_OF_MEMORY_STATUS)
-    except (EOFError, ConnectionError):
+    except EOFError, ConnectionError:
         pass
     os._exit(0)  # without waiting for the function's threads
 

@@ -52,7 +52,7 @@ def _read_usage() -> list[int]:
             status = file.read(8_192)
         names = (b"VmRSS:", b"VmHWM:", b"VmData:")
         return [int(status.partition(name)[2].partition(b"kB")[0]) << 10 for name in names]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         # On Linux, this peak would include the parent's.
         peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (sys.platform == "darwin")
         return [peak, peak, 0]

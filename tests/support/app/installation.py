@@ -264,7 +264,7 @@ def _environment(home: Path, ray: str) -> dict[str, str]:
 def _mark_of(process: psutil.Process) -> str | None:
     try:
         return process.environ().get("TONDO_CLUSTER")
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return None
 
 

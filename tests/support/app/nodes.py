@@ -159,7 +159,7 @@ def _answer(name: str, method: str, *given: Any) -> Any:
     try:
         call = getattr(ray.get_actor(name, namespace=NAMESPACE), method)
         return ray.get(call.options(max_task_retries=0).remote(*given), timeout=60)
-    except (ValueError, ray.exceptions.RayError):
+    except ValueError, ray.exceptions.RayError:
         return None
 
 

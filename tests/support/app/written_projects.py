@@ -40,6 +40,6 @@ def _stored(library: f.Library) -> list[str]:
 def assert_passes_ruff(folder: Path) -> None:
     """Lints a project as its owner would."""
     command = [sys.executable, "-m", "ruff", "check", "--isolated", "--no-cache"]
-    options = ["--line-length=100", "--target-version=py311", "--select=E,F,W,I,B,UP,SIM,N,DTZ"]
+    options = ["--line-length=100", "--target-version=py314", "--select=E,F,W,I,B,UP,SIM,N,DTZ"]
     result = subprocess.run([*command, *options], cwd=folder, capture_output=True, text=True)
     assert result.returncode == 0, result.stdout + result.stderr

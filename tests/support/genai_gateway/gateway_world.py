@@ -7,7 +7,7 @@ import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 import orjson
 import uvloop
@@ -26,7 +26,6 @@ from tondo.genai_gateway.sse import EventParser
 
 App = Callable[[Any, Any, Any], Awaitable[None]]
 KEY = "test-key"
-_T = TypeVar("_T")
 _opened: list[GatewayApp] = []
 
 
@@ -194,7 +193,7 @@ async def model_server(
             while (received := await _request(reader)) is not None:
                 server.requests.append(received)
                 await answer(received, Wire(writer, reader))
-        except (ConnectionError, asyncio.IncompleteReadError, asyncio.CancelledError):
+        except ConnectionError, asyncio.IncompleteReadError, asyncio.CancelledError:
             pass
         finally:
             tasks.discard(task)
@@ -323,13 +322,13 @@ def open_test_gateway(
     return app
 
 
-def run(work: Coroutine[Any, Any, _T], *, steady: bool = False) -> _T:
+def run[T](work: Coroutine[Any, Any, T], *, steady: bool = False) -> T:
     """Runs a coroutine of a test on the loop of the real gateway, and closes what it opened.
 
     A test with short timeouts asks for a ``steady`` loop instead, on which delays do not count.
     """
 
-    async def whole() -> _T:
+    async def whole() -> T:
         try:
             return await work
         finally:

@@ -4,10 +4,20 @@ from __future__ import annotations
 
 import types
 from collections.abc import Iterable, Iterator
-from typing import Annotated, Any, Literal, NotRequired, Required, Union, get_args, get_origin
+from typing import (
+    Annotated,
+    Any,
+    Literal,
+    NotRequired,
+    Required,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+    is_typeddict,
+)
 
 from pydantic import BaseModel
-from typing_extensions import get_type_hints, is_typeddict
 
 _DEPTH = 7
 _PLAIN: dict[Any, Any] = {str: "text", int: 3, float: 0.5, bool: True}

@@ -73,7 +73,7 @@ def find_learnable_horizon(label: EventLabel) -> int:
     for horizon in sorted(horizons, key=lambda h: abs(np.log(h / label.options.horizon))):
         try:
             _sample_rows(replace(label, options=replace(label.options, horizon=horizon)))
-        except (_Unlearnable, BadInput):  # a schedule refuses too many times
+        except _Unlearnable, BadInput:  # a schedule refuses too many times
             continue
         return horizon
     return 0

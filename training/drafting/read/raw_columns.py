@@ -99,7 +99,7 @@ class RawColumn:
     def _to_array(self, values: list[Any]) -> pa.Array:
         try:
             return json_array(values)
-        except (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError):
+        except pa.ArrowInvalid, pa.ArrowTypeError, OverflowError:
             self.has_numbers = True
         strings = [v if v is None or isinstance(v, str) else json.dumps(v) for v in values]
         return pa.array(strings, pa.string())

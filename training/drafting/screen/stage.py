@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from tondo.features.findings import Finding
 from tondo.training.drafting.link.paths import JoinPaths
@@ -63,10 +62,9 @@ def screening_result(
     )
 
 
-_Reading = TypeVar("_Reading", Lookup, History)
-
-
-def _without_suspects(reading: _Reading, screening: Screening) -> _Reading:
+def _without_suspects[Reading: (Lookup, History)](
+    reading: Reading, screening: Screening
+) -> Reading:
     return replace(reading, values=[c for c in reading.values if not screening.is_suspect(c)])
 
 

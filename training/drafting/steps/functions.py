@@ -158,7 +158,7 @@ def add_time(table: pa.Table, column: str, parts: dict[str, str], zone: str) -> 
             month = part["month"] if "month" in part else 3 * part["quarter"] - 2
             day = first.replace(month=int(month), day=int(part.get("day", 1)))
             return day + timedelta(hours=hour, minutes=minute)
-        except (KeyError, OverflowError, ValueError):
+        except KeyError, OverflowError, ValueError:
             return None
 
     rows = list(zip(*(table[name].to_pylist() for name in parts.values()), strict=True))

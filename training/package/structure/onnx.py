@@ -117,7 +117,7 @@ def _check_tensor(tensor: Any) -> None:
     try:
         is_valid = 0 <= size <= tensor.ByteSize() * 8
         is_valid = is_valid and onnx.numpy_helper.to_array(tensor).size == size
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         is_valid = False
     if not is_valid:
         raise DamagedData(

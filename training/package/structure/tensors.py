@@ -50,7 +50,7 @@ def read_architecture(path: Path) -> Architecture:
             return Architecture(data["class"], data["arguments"])
     except SafetensorError as error:
         raise DamagedData(f"the file is truncated or not a safetensors file: {error}") from error
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         pass
     raise DamagedData(
         "the file's metadata does not specify a module class",

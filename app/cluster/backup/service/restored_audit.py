@@ -155,7 +155,7 @@ def _read_log(path: Path) -> tuple[list[AuditChange], bool]:
             if expected_hash == previous_hash:
                 changes.append(AuditChange(**data["record"]))
                 continue
-        except (ValueError, LookupError, TypeError):
+        except ValueError, LookupError, TypeError:
             pass
         is_intact = False
     return changes, is_intact

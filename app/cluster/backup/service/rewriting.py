@@ -7,8 +7,7 @@ from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 from tondo.app.cluster.backup.results import BackupCleanup, ErasedBackup
 from tondo.app.cluster.backup.service.copying import (
@@ -106,7 +105,7 @@ def _erase_in_storage(
     storage = open_storage(url)
     try:
         names = list_remote_backups(storage)
-    except (TondoError, OSError):
+    except TondoError, OSError:
         yield {"backup": url, "rows": None, "left": _UNREACHABLE_MESSAGE}
         return
 

@@ -1,8 +1,6 @@
 """Result types for lake operations. Timestamps are RFC 3339 in UTC."""
 
-from typing import Literal, NotRequired
-
-from typing_extensions import TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 
 class ListedTable(TypedDict):

@@ -1,8 +1,6 @@
 """Results of previewing and ingesting files."""
 
-from typing import Any, NotRequired
-
-from typing_extensions import TypedDict
+from typing import Any, NotRequired, TypedDict
 
 from tondo.features.findings.finding import FindingData
 

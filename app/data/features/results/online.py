@@ -1,8 +1,6 @@
 """Results of materializing features and reading them online."""
 
-from typing import Any, NotRequired
-
-from typing_extensions import TypedDict
+from typing import Any, NotRequired, TypedDict
 
 from tondo.features.findings.finding import FindingData
 from tondo.serving.results import PredictionDegradation, ServedProvenance

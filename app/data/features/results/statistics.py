@@ -1,9 +1,7 @@
 """Result types for feature statistics. Timestamps are RFC 3339 in UTC."""
 
 from collections.abc import Sequence
-from typing import NotRequired
-
-from typing_extensions import TypedDict
+from typing import NotRequired, TypedDict
 
 from tondo.features.findings.finding import FindingData
 

@@ -11,12 +11,9 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextvars import copy_context
 from itertools import islice
-from typing import TypeVar
-
-Result = TypeVar("Result")
 
 
-def load_concurrently(
+def load_concurrently[Result](
     views: Sequence[str], load: Callable[[str], Result], concurrency: int
 ) -> Iterator[tuple[str, Future[Result]]]:
     """Runs at most ``concurrency`` loads at a time, and yields each one as it succeeds or fails."""
@@ -31,7 +28,7 @@ def load_concurrently(
             yield running.pop(future), future
 
 
-def _start(load: Callable[[str], Result], view: str) -> Future[Result]:
+def _start[Result](load: Callable[[str], Result], view: str) -> Future[Result]:
     future: Future[Result] = Future()
 
     def run() -> None:

@@ -79,7 +79,7 @@ def bind_label(
     """Parses a request's label, checks access to its source, and chooses its closed side."""
     try:
         label = from_data(document)
-    except (DamagedData, AttributeError, ValueError):
+    except DamagedData, AttributeError, ValueError:
         label = None
     if not isinstance(label, Label):
         raise BadInput(

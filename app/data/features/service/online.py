@@ -379,9 +379,7 @@ def _start_heads_on_cluster(actors: ActorCaller, view: FeatureView, version: Ver
     actors.call_all(names, "start_head", asdict(version))
 
 
-def _local_processors(
-    platform: Platform, source: Source
-) -> Generator[tuple[StreamProcessor, int], None, None]:
+def _local_processors(platform: Platform, source: Source) -> Generator[tuple[StreamProcessor, int]]:
     """Yields a source's in-process stream processors, or nothing if its stream has no state."""
     if source.stream is None:
         return

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from copy import copy
-from typing import TypeVar
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.ownership import OwnershipHistory
@@ -18,7 +17,6 @@ from tondo.app.operations.permissions import strip_suggestions
 from tondo.app.times import parse_time
 from tondo.serving.web.project_keys import project_of_key
 
-Entry = TypeVar("Entry", bound=AuditLogEntry)
 _ACTOR_VISIBLE_PREFIXES = ("Job/", f"{KEY_KIND}/", "Prompt/", "Work/")
 """Subjects whose project may be unknown. Callers can always see their own entries for these."""
 _REQUEST_SUBJECT = re.compile(r"Access/(?:/v1|/v2)/((?:models|features|sources)/[^/]+)")
@@ -76,7 +74,7 @@ def visible_reads(
     ]
 
 
-def redact_entry(identity: Identity, row: Entry) -> Entry:
+def redact_entry[Entry: AuditLogEntry](identity: Identity, row: Entry) -> Entry:
     """Redacts an entry's error message, which may mention projects hidden from the caller."""
     if row["outcome"] not in UNSUCCESSFUL_OUTCOMES or identity.may(Role.VIEWER, ALL_PROJECTS):
         return row

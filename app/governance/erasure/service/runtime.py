@@ -60,7 +60,7 @@ class ErasureRuntime:
             return int(log.erase(offsets))
 
 
-def retry(
+def retry[T](
     action: Callable[[], T],
     error_type: type[Exception] | tuple[type[Exception], ...],
     timeout_s: float,

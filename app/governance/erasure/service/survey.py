@@ -159,7 +159,7 @@ class Survey:
             return None
         try:
             return _encode_row_key(view, row)
-        except (FunctionUnavailable, FunctionFailed):
+        except FunctionUnavailable, FunctionFailed:
             self._views_with_broken_keys.add(view)  # streams are paused, so do not wait again
             return None
 
@@ -397,7 +397,7 @@ def _matches_type(value: Any, dtype: DType) -> bool:
     arrow_type = pa.int64() if dtype == "time" else to_arrow(dtype)
     try:
         return bool(pa.scalar(value, arrow_type).is_valid)
-    except (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError):
+    except pa.ArrowInvalid, pa.ArrowTypeError, OverflowError:
         return False
 
 
@@ -480,7 +480,7 @@ def _event_id_digests(source: Source, rows: Sequence[Mapping[str, Any]]) -> froz
                 name: pa.array([row.get(name)], _log_type(kind)).cast(kind)
                 for name, kind in id_types.items()
             }
-        except (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError):
+        except pa.ArrowInvalid, pa.ArrowTypeError, OverflowError:
             continue  # malformed events have no recorded ID
         digests |= set(id_digests(event_ids(pa.table(parts), source)))
     return frozenset(digest for digest in digests if digest is not None)

@@ -136,7 +136,7 @@ def load_holdout(platform: MetadataAndLake, caller: Identity, version: ModelVers
         else:
             raise missing
         rows, items = _read_test_rows(path, names, time, splits, package.manifest.answer)
-    except (NotFound, FileNotFoundError):
+    except NotFound, FileNotFoundError:
         raise missing from None
     if not rows.num_rows:
         raise missing

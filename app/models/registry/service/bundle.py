@@ -184,7 +184,7 @@ def _verify_bundle(archive: zipfile.ZipFile) -> Bundle:
     try:
         signature = Signature(**orjson.loads(_read_entry(archive, _SIGNATURE_FILE)))
         is_signature_valid = signature.is_valid_for(_SIGNATURE_PREFIX + content)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         is_signature_valid = False
     if not is_signature_valid:
         raise DamagedData("the file was altered after it was signed", _REEXPORT_HINT)

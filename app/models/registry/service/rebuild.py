@@ -198,12 +198,10 @@ def _extract_commit(project: Path, commit: str, folder: str) -> bool:
     command = ["git", "-C", str(project), "archive", "--format=tar", commit, "."]
     try:
         process = subprocess.run(command, capture_output=True, check=True, timeout=60)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return False
     with tarfile.open(fileobj=io.BytesIO(process.stdout)) as archive:
-        # Python before 3.11.4 has no filter. This archive is of code that is about to run anyway.
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(folder)
+        archive.extractall(folder, filter="data")
     return True
 
 
@@ -242,7 +240,7 @@ def _restore_plan(platform: MetadataAndLake, version: ModelVersion, file: Path) 
     try:
         path = platform.artifacts().path(version.digest)
         return load_package(path, version.digest).manifest.full_plan
-    except (NotFound, DamagedData):
+    except NotFound, DamagedData:
         # The project may no longer have a function's code or files, but the store does. And a
         # model's stored code is not where its features are defined.
         is_stored = is_stored_code(file)
@@ -327,7 +325,7 @@ def _fallback_reason(platform: MetadataStores, version: ModelVersion) -> str:
         return ""
     try:
         package = load_package(platform.artifacts().path(version.digest), version.digest)
-    except (NotFound, DamagedData):
+    except NotFound, DamagedData:
         return ""
     return str(read_metadata(package.path / FILES["python"]).get("why", ""))
 
@@ -362,7 +360,7 @@ def _prediction_difference(
         stored_samples = load_package(
             platform.artifacts().path(version.digest), version.digest
         ).samples()
-    except (NotFound, DamagedData):
+    except NotFound, DamagedData:
         return ""
     max_difference = difference_from_recorded(
         recorded_scores(stored_samples), recorded_scores(new_package.samples())

@@ -124,5 +124,5 @@ def load_usage(file: Path) -> ComputeTime | None:
     """Reads the compute time from a usage file. Returns None if it is missing or invalid."""
     try:
         return ComputeTime(**orjson.loads(file.read_bytes()))
-    except (FileNotFoundError, NotADirectoryError, ValueError):
+    except FileNotFoundError, NotADirectoryError, ValueError:
         return None

@@ -48,7 +48,7 @@ def check_version(
             break
         try:
             measure(version, predecessor, clearance.run)
-        except (Unavailable, Cancelled):  # neither is a verdict
+        except Unavailable, Cancelled:  # neither is a verdict
             raise
         except TondoError as error:
             return Clearance("held", f"it could not be checked: {error.what}")

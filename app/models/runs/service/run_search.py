@@ -124,5 +124,5 @@ def _to_comparable(name: str, *values: Any) -> list[Any]:
         return [parse_time(value) for value in values]
     try:
         return [float(value) for value in values]
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return [str(value).lower() for value in values]

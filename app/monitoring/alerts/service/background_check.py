@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from tondo.app.check_failures import Unknown, to_inconclusive_check
 from tondo.app.monitoring.alerts.policy.findings import NO_RESULT_YET
@@ -14,7 +14,6 @@ from tondo.app.retries import backoff_delay
 from tondo.features.durations import SECOND, duration
 from tondo.features.system.clock import Clock
 
-T = TypeVar("T")
 _MAX_THREADS = 3
 """Maximum threads per check. Hung threads cannot be killed and would otherwise pile up."""
 _PAUSE_FACTOR = 20
@@ -30,7 +29,7 @@ class CheckTiming:
     timeout: int
 
 
-class BackgroundCheck(Generic[T]):
+class BackgroundCheck[T]:
     """Runs a check in a background thread and caches its latest result.
 
     The result is ``Unknown`` until the first attempt finishes, and after an error or a timeout.

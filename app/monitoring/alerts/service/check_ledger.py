@@ -89,7 +89,7 @@ def read_checks(path: Path) -> tuple[int | None, list[CheckGap]]:
     try:
         data = orjson.loads(path.read_bytes())
         return data["at"], [CheckGap(**gap) for gap in data["gaps"]]
-    except (FileNotFoundError, ValueError, KeyError, TypeError):  # truncated by a power failure
+    except FileNotFoundError, ValueError, KeyError, TypeError:  # truncated by a power failure
         return None, []
 
 

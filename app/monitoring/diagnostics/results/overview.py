@@ -1,6 +1,6 @@
 """Results for the SLO report and the home page."""
 
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 from tondo.app.data.streams import StreamedSource
 from tondo.app.monitoring.quality import SourceFreshness

@@ -1,8 +1,6 @@
 """Results of ``tondo status``, ``tondo doctor`` and ``tondo logs``."""
 
-from typing import Any
-
-from typing_extensions import TypedDict
+from typing import Any, TypedDict
 
 
 class ProcessStatus(TypedDict):

@@ -110,12 +110,7 @@ def _run_check(
 
 
 def _python(platform: Installation) -> Iterator[CheckOutcome]:
-    version = machine.python_version()
-    is_supported = (3, 11) <= sys.version_info < (3, 14)
-    hint = "" if is_supported else "Use Python 3.11 to 3.13."
-    yield CheckOutcome(
-        "python", OK if is_supported else BROKEN, f"{version} at {sys.executable}", hint
-    )
+    yield CheckOutcome("python", OK, f"{machine.python_version()} at {sys.executable}")
 
 
 def _packages(platform: Installation) -> Iterator[CheckOutcome]:

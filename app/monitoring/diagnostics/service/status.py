@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from queue import Empty, SimpleQueue
 from threading import Thread
-from typing import Any, TypeVar
+from typing import Any
 
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.served_models import deployed_models, services_by_family
@@ -30,7 +30,6 @@ from tondo.serving.arms.split import CURRENT_ARM
 from tondo.serving.capacity.dedicated_replicas import DedicatedAppStatus
 from tondo.serving.models.desired import load_state
 
-T = TypeVar("T")
 _TIMEOUT_S = 10.0
 UP, DOWN = "up", "down"
 JOB_SUBJECT_PREFIX = "jobs/"
@@ -187,7 +186,7 @@ def _query_cluster(home: Home, settings: Settings, cluster: Cluster) -> ClusterS
     )
 
 
-def _query_or_default(query: Callable[[], T], default: T) -> T:
+def _query_or_default[T](query: Callable[[], T], default: T) -> T:
     """Returns the result of a query, or a default if it fails."""
     try:
         return query()

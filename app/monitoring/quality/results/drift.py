@@ -1,8 +1,6 @@
 """Results of drift checks."""
 
-from typing import NotRequired
-
-from typing_extensions import TypedDict
+from typing import NotRequired, TypedDict
 
 
 class SourceFreshness(TypedDict):

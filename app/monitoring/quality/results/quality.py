@@ -1,8 +1,6 @@
 """Result types for live quality and model health."""
 
-from typing import NotRequired
-
-from typing_extensions import TypedDict
+from typing import NotRequired, TypedDict
 
 _Start = TypedDict("_Start", {"from": str})
 

@@ -1,8 +1,6 @@
 """Result types for logged predictions and feature consistency checks."""
 
-from typing import Any, NotRequired
-
-from typing_extensions import TypedDict
+from typing import Any, NotRequired, TypedDict
 
 from tondo.features.findings.finding import FindingData
 

@@ -90,7 +90,7 @@ def _read_attempts(home: Home, service: str) -> tuple[int, int]:
     """Returns the number of attempts since the last result, and the last attempt time (UTC µs)."""
     try:
         attempts = orjson.loads(_attempts_path(home, service).read_bytes())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return 0, 0
     last_check = latest_check(home, service)
     has_result = last_check is not None and last_check["at"] >= attempts["at"]

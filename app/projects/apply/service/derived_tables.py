@@ -92,7 +92,7 @@ def _check_stored_rows(platform: OfflineStores, source: Source) -> None:
     stored.without(stored.retyped_columns(spec)).missing_columns(spec)
     try:
         versions = planning.input_versions(lake, source)
-    except (Conflict, NotFound):  # an input has yet to be loaded or derived
+    except Conflict, NotFound:  # an input has yet to be loaded or derived
         return
     state, horizon = read_state(lake, source.table), planning.find_horizon(source, versions)
     scope.limit_to_retention(lake, source, state, None, horizon, platform.clock.now())

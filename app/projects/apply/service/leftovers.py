@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 from tondo.app.catalog.changes import MEANING
 from tondo.app.catalog.resources import Resource
@@ -15,8 +14,6 @@ from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.projects.apply.results import ProjectDiff
 from tondo.features.findings import Finding
 from tondo.features.findings.results import read_findings, set_findings
-
-Changes = TypeVar("Changes", ChangeSet, ProjectDiff)
 
 
 def leftover_warnings(
@@ -46,7 +43,9 @@ def leftover_warnings(
         )
 
 
-def with_object_warnings(changes: Changes, resources: Sequence[Resource]) -> Changes:
+def with_object_warnings[Changes: (ChangeSet, ProjectDiff)](
+    changes: Changes, resources: Sequence[Resource]
+) -> Changes:
     """For resources that were passed as objects: warns if they override a project's files.
 
     Objects keep the applied origin, but say nothing about the rest of that file.

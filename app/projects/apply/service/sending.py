@@ -102,25 +102,8 @@ def _extract_archive(file: Path, folder: Path) -> None:
                     raise BadInput(
                         "the project is too large", f"Upload at most {_MAX_BYTES:,} bytes."
                     )
-                _extract_member(archive, member, folder)
+                archive.extract(member, folder, filter="data")
     except (tarfile.TarError, gzip.BadGzipFile, zlib.error, EOFError) as error:
         raise BadInput(
             f"the file is not a project archive: {error}", "Upload a .tar.gz file."
         ) from None
-
-
-def _extract_member(archive: tarfile.TarFile, member: tarfile.TarInfo, folder: Path) -> None:
-    if hasattr(tarfile, "data_filter"):
-        archive.extract(member, folder, filter="data")
-        return
-    # Python has that filter since 3.11.4, and Debian 12 has 3.11.2. Without links, which
-    # pack_project never writes, only a member's name can lead out of the folder.
-    name = Path(member.name)
-    if name.is_absolute() or ".." in name.parts or not (member.isfile() or member.isdir()):
-        raise tarfile.TarError(f"{member.name!r} is not a file or folder inside the project")
-    if content := archive.extractfile(member):
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_bytes(content.read())
-        (folder / name).chmod(member.mode & 0o755 | 0o600)
-    else:
-        (folder / name).mkdir(parents=True, exist_ok=True)

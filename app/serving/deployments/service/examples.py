@@ -56,7 +56,7 @@ def build_example_request(
         batch = next(pq.ParquetFile(spine).iter_batches(1))
         names = types.keys() & batch.schema.names
         row = {name: _cast_first_value(batch.column(name), types[name]) for name in names}
-    except (NotFound, OSError, StopIteration, LookupError):
+    except NotFound, OSError, StopIteration, LookupError:
         row = {}
     request: ExampleRequest = {
         "entities": {name: row.get(name) for name in schema["entities"]},

@@ -74,7 +74,7 @@ def verify_frames(
                 else:
                     verify_body(str(item[1]), request, digest.digest(), check_signer)
                     return
-        except (ValueError, TypeError, LookupError, msgpack.UnpackException):
+        except ValueError, TypeError, LookupError, msgpack.UnpackException:
             raise _altered_error() from None
     raise Unavailable("the download of features was interrupted")
 

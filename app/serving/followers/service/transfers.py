@@ -63,7 +63,7 @@ def feature_frames(
     check_packages(served, follower.actor, follower.digests)
     try:
         since = None if request.since is None else CopyState.from_data(request.since)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise BadInput("since is not the state of a copy", "Upgrade the platform.") from None
     epochs = served.epochs()  # before the cells are read, so that a later erasure changes them
     if not (versions := served.online.versions(request.view)):
@@ -116,7 +116,7 @@ def _decode_upload(table: str, body: bytes) -> tuple[list[pa.Table], int]:
     """Returns an upload's rows, in one table per schema, and its number of damaged batches."""
     try:
         payloads = list(msgpack.unpackb(body))
-    except (TypeError, ValueError, msgpack.UnpackException):
+    except TypeError, ValueError, msgpack.UnpackException:
         raise BadInput("the body is not a list of prediction batches") from None
     by_schema, damaged_count = defaultdict[pa.Schema, list[pa.Table]](list), 0
     for payload in payloads:

@@ -1,8 +1,6 @@
 """Result types for the gateway's models, keys, spending and audit log."""
 
-from typing import Literal, NotRequired
-
-from typing_extensions import TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 CostDimension = Literal["day", "project", "key", "user", "model", "served"]
 

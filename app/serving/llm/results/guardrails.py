@@ -1,6 +1,6 @@
 """Results of testing guardrail policies and detectors."""
 
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 
 class GuardrailOutcome(TypedDict):

@@ -1,9 +1,8 @@
 """Result types for stored prompts and their evaluations."""
 
-from typing import Any, NotRequired
+from typing import Any, NotRequired, TypedDict
 
 from pydantic import ConfigDict, with_config
-from typing_extensions import TypedDict
 
 
 class ListedPrompt(TypedDict):

@@ -111,13 +111,13 @@ def _extract_embeddings(response: Any) -> list[list[float]]:
     return [row["embedding"] for row in response["data"]]
 
 
-def _parse_response(response: httpx.Response, extract: Callable[[Any], _T]) -> _T:
+def _parse_response[T](response: httpx.Response, extract: Callable[[Any], _T]) -> _T:
     try:
         data = response.json()
         if response.status_code == 200:
             return extract(data)
         message = str(data["error"]["message"])
-    except (ValueError, KeyError, TypeError, IndexError):
+    except ValueError, KeyError, TypeError, IndexError:
         message = f"the gateway returned HTTP {response.status_code} without valid JSON"
     if response.status_code in _FATAL_STATUSES:
         raise BadInput(message, "See `tondo llm routes` and `tondo llm prompts list`.")
@@ -130,5 +130,5 @@ def _retry_delay_s(response: httpx.Response) -> float:
     """Returns Retry-After in seconds, or infinity if it is absent (the budget is exhausted)."""
     try:
         return float(response.headers["retry-after"])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return math.inf

@@ -37,7 +37,7 @@ def describe_data_change(
         old, new = (
             _learned_rows(model, path, columns) for path in (training_set.path, frame.paths[0])
         )
-    except (NotFound, DamagedData, OSError, pa.ArrowException):
+    except NotFound, DamagedData, OSError, pa.ArrowException:
         return (
             f"The training rows of {version.name} could not be compared with the candidate's. If "
             "they have changed since, the changes include that effect."

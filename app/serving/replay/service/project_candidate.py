@@ -281,7 +281,7 @@ class ProjectComparison:
             if source.derived is not None and is_relevant:
                 try:
                     require_derived(self._platform.lake(), source)
-                except (NotFound, Conflict):
+                except NotFound, Conflict:
                     yield source
 
     def _unreplayable(

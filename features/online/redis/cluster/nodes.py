@@ -231,6 +231,6 @@ def _is_cluster_node(client: RedisClient, prefix: str) -> bool:
     # INFO and CLUSTER may be denied, and a node mistaken for a single server would seem empty.
     try:
         client.exists(f"{prefix}:{{0}}", f"{prefix}:{{1}}")
-    except (ClusterCrossSlotError, ClusterDownError, AskError):
+    except ClusterCrossSlotError, ClusterDownError, AskError:
         return True
     return "{" in prefix and is_in_cluster(client)  # its hash tag puts both keys in one slot

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import ray
 from ray import serve
@@ -143,7 +143,6 @@ _FLUSH_TIMEOUT_S = 15.0
 _STANDBY_INTERVAL_S = _PUBLISH_INTERVAL_S = 60.0
 _PROXY_POLL_INTERVAL_S = 3.0
 _CHORE_INTERVAL = 20 * SECOND
-T = TypeVar("T")
 
 
 def build_plane(home: str) -> ControlPlane:
@@ -415,7 +414,7 @@ def add_replica_counts(
     return True
 
 
-def _try_serve_call(function: Callable[..., T], *arguments: Any) -> T | None:
+def _try_serve_call[T](function: Callable[..., T], *arguments: Any) -> T | None:
     """Calls a Serve function and returns its result, or None if it fails."""
     try:
         return function(*arguments)

@@ -133,7 +133,7 @@ def _scheduled_model(
             return model
     try:
         return load_model(find_model(family, find_import_roots(Path(schedule.origin))))
-    except (NotFound, DefinitionError):  # an error in another file must not block this one
+    except NotFound, DefinitionError:  # an error in another file must not block this one
         return None
 
 

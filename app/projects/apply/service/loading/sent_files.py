@@ -24,7 +24,7 @@ def list_uploaded_files(project_dir: Path) -> list[str]:
     try:
         result = subprocess.run(command, capture_output=True, check=True, timeout=60)
         paths = [Path(name) for name in os.fsdecode(result.stdout).split("\0") if name]
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         paths = []
     paths = paths or [path.relative_to(project_dir) for path in project_dir.rglob("*")]
     excluded_prefixes = ("__pycache__", ".")

@@ -36,7 +36,7 @@ def _last_location(file: Path, predicate: Callable[[ast.AST], bool]) -> str:
     """Returns ``file:line`` for the last matching AST node, so errors point at a duplicate."""
     try:
         tree = ast.parse(file.read_text(encoding="utf-8"))
-    except (OSError, RecursionError, SyntaxError, UnicodeDecodeError):
+    except OSError, RecursionError, SyntaxError, UnicodeDecodeError:
         return str(file)
     nodes = (node for node in ast.walk(tree) if isinstance(node, ast.stmt | ast.expr))
     lines = [node.lineno for node in nodes if predicate(node)]
@@ -52,7 +52,7 @@ def resource_locations(resource: Resource, *field: str | int) -> list[str]:
         return [_last_location(file, _assigns_model)]
     try:
         documents = read_documents(file.read_text(encoding="utf-8"), str(file))
-    except (OSError, UnicodeDecodeError, BadInput):  # the file changed after the apply
+    except OSError, UnicodeDecodeError, BadInput:  # the file changed after the apply
         return [str(file)]
     path, address = field or ("metadata", "name"), resource.address
     return [document.place(*path) for document in documents if document.address == address] or [

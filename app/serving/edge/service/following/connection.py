@@ -146,7 +146,7 @@ def _response_error(url: str, response: httpx.Response) -> TondoError:
     try:
         problem = response.json()
         message, hint = str(problem["detail"]), str(problem.get("hint", ""))
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         return Unavailable(f"{url} responded with status {response.status_code}", _URL_HINT)
     if response.status_code == 401:
         hint = "Set TONDO_API_KEY to a key from: tondo keys create NAME --only follow/DEPLOYMENT"

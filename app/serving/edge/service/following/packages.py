@@ -32,7 +32,7 @@ class PackageCache:
         if digest not in self._views:
             try:
                 path = self.artifacts.path(digest)
-            except (NotFound, DamagedData):
+            except NotFound, DamagedData:
                 self._download(_root(digest))
                 path = self.artifacts.path(digest)
             manifest = parse_manifest(read_json(path / MANIFEST_FILE))

@@ -85,7 +85,7 @@ class RecordFile:
             return FollowerRecord(**data)
         except FileNotFoundError:
             return None
-        except (ValueError, LookupError, TypeError, AttributeError):
+        except ValueError, LookupError, TypeError, AttributeError:
             raise DamagedData(
                 f"{self._path} is damaged",
                 "Remove it, and remove the follower on the platform: tondo followers remove NAME",

@@ -45,9 +45,7 @@ class ServeRelay:
             if model not in self._handles:
                 self._handles[model] = open_handle(model).options(stream=True)
 
-    async def __call__(
-        self, model: str, request: ServerRequest
-    ) -> AsyncGenerator[ResponsePart, None]:
+    async def __call__(self, model: str, request: ServerRequest) -> AsyncGenerator[ResponsePart]:
         """Yields a replica's response."""
         response = (await self._handle(model)).relay.remote(request)
         is_finished = False

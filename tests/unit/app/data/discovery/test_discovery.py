@@ -188,8 +188,8 @@ def test_a_column_may_have_a_dot_in_its_name() -> None:
     view = FeatureView("cities", entity=Entity("shop", key="shop"), source=first,
                        features={"city": city})  # fmt: skip
     with index_library(Library.from_definitions([view])) as known:
-        for ref in ("lake.address.city", "lake.orders.address.city"):
-            column = describe(known, ref)
+        for name in ("lake.address.city", "lake.orders.address.city"):
+            column = describe(known, name)
             assert (column["column"], column["dtype"]) == ("lake.address.city", "str")
             assert column["features"] == ["cities:city"]
         assert describe(known, "cities:city")["madeOf"] == [

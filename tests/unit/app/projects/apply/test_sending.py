@@ -17,13 +17,6 @@ from tondo.app.projects.apply.service.sending import extract_project, pack_proje
 FILES = ("definitions.py", "models/a b/modèle.txt", ".env", ".git2/x", "a/__pycache__/b.pyc", "big")
 
 
-@pytest.fixture(autouse=True, params=["with tar filters", "before Python 3.11.4"])
-def _python(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    if request.param.startswith("before"):
-        monkeypatch.delattr(tarfile, "data_filter", raising=False)
-        monkeypatch.delattr(tarfile.TarFile, "extract")
-
-
 @pytest.fixture
 def project(tmp_path: Path) -> Path:
     """A folder with files of all kinds."""
