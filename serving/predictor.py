@@ -11,7 +11,7 @@ from contextvars import copy_context
 from dataclasses import dataclass, field
 from functools import partial
 from time import perf_counter_ns
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import numpy as np
 from numpy.typing import NDArray
@@ -71,7 +71,6 @@ from tondo.serving.prediction_logs.buffer import NullPredictionLog
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.serving.reads import ReadCounter
 
-T = TypeVar("T")
 RetainedModels = Mapping[str, LoadedModel | Unavailable]
 """The models loaded for one request, or their load errors, by cache key."""
 
@@ -411,7 +410,7 @@ class Predictor:
         for states in rows:
             self._metrics.states(states)
 
-    def _call_model(
+    def _call_model[T](
         self, name: str, check: HealthProbe | None, function: Callable[..., T], *arguments: object
     ) -> T:
         """Calls a model through its circuit breaker and records the latency."""
@@ -550,7 +549,9 @@ class Predictor:
             raise copy.copy(model)  # a traceback would keep the request's data in memory
         return model
 
-    async def answered(self, answer: Callable[[Predictor], T], beside: Executor | None = None) -> T:
+    async def answered[T](
+        self, answer: Callable[[Predictor], T], beside: Executor | None = None
+    ) -> T:
         """Calls ``answer``, asynchronously loading any models that it needs.
 
         Pass an executor as ``beside`` to run the callback off the event loop.

@@ -61,7 +61,7 @@ def _build_histogram(values: Floats, *, is_text: bool) -> dict[str, Any]:
     valid_values, edges = values[~np.isnan(values)].astype(np.float64), np.empty(0)
     if valid_values.size and is_text:
         fractions = np.bincount(valid_values.astype(np.int64)) / valid_values.size
-        edges = np.arange(min((fractions >= 0.01).sum(), len(fractions) - 1), dtype=np.float64)
+        edges = np.arange(min(int((fractions >= 0.01).sum()), len(fractions) - 1), dtype=np.float64)
     elif valid_values.size:
         deciles = np.unique(np.quantile(valid_values, np.arange(1, 10) / 10, method="inverted_cdf"))
         edges = deciles[deciles < valid_values.max()]

@@ -8,7 +8,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import orjson
 
@@ -139,15 +139,14 @@ class RunResult:
     naive: NaiveScore | None = None
 
 
-Result = TypeVar("Result")
-RunWork = Callable[[CanvasModel, RunInputs, RunPorts], Result]
+type RunWork[Result] = Callable[[CanvasModel, RunInputs, RunPorts], Result]
 """A part of a run that reads its rows. It writes only to the run's folder and the step cache."""
 
 
 class RunExecutor(Protocol):
     """Decides in which process a part of a run is executed."""
 
-    def __call__(
+    def __call__[Result](
         self, work: RunWork[Result], model: CanvasModel, inputs: RunInputs, ports: RunPorts
     ) -> Result:
         """Returns the result of ``work``, which must not refer to the paths that it was given."""

@@ -11,7 +11,7 @@ import inspect
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, replace
 from inspect import Parameter, Signature
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 from fastapi import APIRouter, Depends, Query, Request, Response
 from fastapi.responses import HTMLResponse
@@ -32,8 +32,6 @@ from tondo.app.operations.results import StartedWork
 from tondo.app.operations.worker import start_operation
 from tondo.serving.errors import Forbidden
 from tondo.serving.inputs.json_limits import check_json_depth, check_json_size
-
-Handler = TypeVar("Handler", bound=Callable[..., Any])
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +88,7 @@ class RouteGroup(APIRouter):
         self.needs: dict[tuple[str, str], RouteAccess] = {}
         self.results: dict[tuple[str, str], Any] = {}
 
-    def add(
+    def add[Handler: Callable[..., Any]](
         self,
         method: str,
         path: str,
@@ -123,7 +121,7 @@ class RouteGroup(APIRouter):
 
         return register
 
-    def add_scoped(
+    def add_scoped[Handler: Callable[..., Any]](
         self, method: str, path: str, *, result: Any = None, **options: Any
     ) -> Callable[[Handler], Handler]:
         """Returns a decorator that registers a route which checks the key's patterns itself."""
@@ -141,7 +139,7 @@ class RouteGroup(APIRouter):
 
         return register
 
-    def add_public(self, path: str) -> Callable[[Handler], Handler]:
+    def add_public[Handler: Callable[..., Any]](self, path: str) -> Callable[[Handler], Handler]:
         """Returns a decorator that registers a GET route with no role check."""
 
         def register(handler: Handler) -> Handler:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import TypeVar, cast
+from typing import cast
 
 from tondo.app.catalog.resources import DEFINITIONS, Resource, resource_from_definition
 from tondo.app.errors import Conflict
@@ -21,8 +21,6 @@ from tondo.features.definitions.views import (
     joined_views,
     kind_of,
 )
-
-Part = TypeVar("Part", Entity, Source, FeatureView, RequestView)
 
 
 def sort_definitions(resources: Iterable[Resource]) -> list[Resource]:
@@ -131,7 +129,7 @@ def refresh_nested_definitions(
 def _refresh_nested(
     definition: Definition, definitions_by_address: Mapping[str, Definition]
 ) -> Definition:
-    def refresh(part: Part) -> Part:
+    def refresh[Part: (Entity, Source, FeatureView, RequestView)](part: Part) -> Part:
         address = f"{type(part).__name__}/{part.name}"
         latest_definition = definitions_by_address.get(address)
         if not isinstance(latest_definition, kind_of(part)):

@@ -5,13 +5,12 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Collection
 from pathlib import Path
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal
 
 import typer
 
 from tondo.app.client.declarations import Parameter, parameters_of
 
-Command = TypeVar("Command", bound=Callable[..., None])
 _TYPES: dict[str, Any] = {
     "bool": bool,
     "bool | None": bool,
@@ -28,7 +27,9 @@ ProjectOption = Annotated[
 ]
 
 
-def with_options(request: str, without: Collection[str] = ()) -> Callable[[Command], Command]:
+def with_options[Command: Callable[..., None]](
+    request: str, without: Collection[str] = ()
+) -> Callable[[Command], Command]:
     """Adds a method's parameters as options, which the command receives in its ``**options``.
 
     ``request`` can also be a request that is part of a call. Parameters that the command has

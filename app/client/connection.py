@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.access.json_requests import default_ssl_context, tls_hint
 from tondo.app.access.private_urls import is_loopback_url
 from tondo.app.access.roles import PROJECT_HEADER
-from tondo.app.client.transport import R
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.installation.http import error_from_response
 from tondo.features.system.extras import is_client_package
@@ -194,7 +193,7 @@ class Connection:
             raise Unavailable(message, tls_hint(error) or _CONNECTION_HINT) from error
 
 
-def retrying(read: Callable[[], R]) -> R:
+def retrying[R](read: Callable[[], R]) -> R:
     """Repeats a read while the API restarts. Raises Unavailable after one minute."""
     deadline = monotonic() + _RESTART_TIMEOUT_S
     while True:

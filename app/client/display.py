@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextvars import ContextVar
 from functools import partial
 from html import escape
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from tondo.app.terminal.text import align_columns, format_cell, format_yaml, to_json_types
 from tondo.features.findings.reporting import FindingError, report_findings
@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     import pandas as pd
     import pyarrow as pa
 
-Row = TypeVar("Row", bound=Mapping[str, Any])
 
 in_cli_command: ContextVar[bool] = ContextVar("tondo_notes", default=False)
 """True while a CLI command is running."""
@@ -56,7 +55,7 @@ def to_frame(rows: Iterable[Mapping[str, Any]]) -> pd.DataFrame:
     return pd.DataFrame(list(rows))
 
 
-class Listing(list[Row]):
+class Listing[Row: Mapping[str, Any]](list[Row]):
     """A list of result rows that pandas, Polars and DuckDB can read as a table."""
 
     def to_arrow(self) -> pa.Table:

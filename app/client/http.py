@@ -19,7 +19,7 @@ from tondo.app.catalog.run_phases import job_id_for_run
 from tondo.app.client.code_uploads import upload_code, upload_model_code
 from tondo.app.client.connection import Connection, retrying
 from tondo.app.client.input_files import prepare_input_files
-from tondo.app.client.transport import PlatformCommand, R, Transport, as_documents
+from tondo.app.client.transport import PlatformCommand, Transport, as_documents
 from tondo.app.errors import BadInput, NotFound, Unavailable, Usage
 from tondo.app.operations.route import ROWS_FIELD, Route
 from tondo.features.system.project_folders import model_files
@@ -104,7 +104,7 @@ class HttpTransport(Transport):
     def start(self, operation: AnyOperation, **arguments: Any) -> Any:
         return self.run(operation, arguments)
 
-    def retrying(self, read: Callable[[], R]) -> R:
+    def retrying[R](self, read: Callable[[], R]) -> R:
         return retrying(read)
 
     def watch(self, since: str) -> Iterator[WatchedChange]:

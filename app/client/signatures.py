@@ -5,12 +5,11 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import wraps
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from tondo.app.client.declarations import Declaration, Parameter, declaration, parameters_of
 from tondo.features.system.boundary import boundary
 
-Method = TypeVar("Method", bound=Callable[..., Any])
 _SELF = inspect.Parameter("self", inspect.Parameter.POSITIONAL_OR_KEYWORD)
 _KINDS = {
     "positional": inspect.Parameter.POSITIONAL_OR_KEYWORD,
@@ -49,7 +48,7 @@ def method_docstring(operation: Declaration) -> str:
     return f"{operation.help}\n\nArgs:{arguments}" if arguments else operation.help
 
 
-def with_options_of(name: str) -> Callable[[Method], Method]:
+def with_options_of[Method: Callable[..., Any]](name: str) -> Callable[[Method], Method]:
     """Shows a declared method's options in place of the ``**options`` that a method passes on.
 
     The method's docstring must end with its ``Args``.

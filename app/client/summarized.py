@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Self, cast
 
 from tondo.app.client.arguments import format_version_arg
-from tondo.app.client.display import Listing, Result, Row, as_result, to_frame
+from tondo.app.client.display import Listing, Result, as_result, to_frame
 from tondo.app.data.features import format_ingest_result
 from tondo.app.errors import Conflict, NotFound, TondoError, Usage
 from tondo.app.models.inspection import ComparedRun, summarize_comparison
@@ -229,12 +229,12 @@ class ComparisonListing(Listing[ComparedRun]):
         return summarize_comparison(self).html() if self else super()._repr_html_()
 
 
-def as_run(run: Row, client: Client) -> Row:
+def as_run[Row: Mapping[str, Any]](run: Row, client: Client) -> Row:
     """Like ``as_result``, for a training run whose frames ``client`` can fetch."""
     return as_result(run, lambda data: SummarizedRun(data)._with(_client=client))
 
 
-def as_backtest(
+def as_backtest[Row: Mapping[str, Any]](
     backtest: Row, client: Client, run: str, repeat: Callable[[], Mapping[str, Any]]
 ) -> Row:
     """Like ``as_result``. ``repeat`` runs the backtest again and keeps its predictions."""
@@ -243,12 +243,12 @@ def as_backtest(
     return cast(Row, result._with(_client=client, _run=run, _repeat=repeat))
 
 
-def as_plan(changes: Row, *, is_applied: bool = False) -> Row:
+def as_plan[Row: Mapping[str, Any]](changes: Row, *, is_applied: bool = False) -> Row:
     """Like ``as_result``, for the result of ``plan``, ``diff`` or ``apply``."""
     return as_result(changes, SummarizedApply if is_applied else SummarizedPlan)
 
 
-def as_ingest(result: Row) -> Row:
+def as_ingest[Row: Mapping[str, Any]](result: Row) -> Row:
     """Like ``as_result``, for the result of ``ingest``."""
     return as_result(result, SummarizedIngest)
 

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal
 
 if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from tondo.features.definitions.views import FeatureView
     from tondo.features.system.progress import ProgressCallback
 
-R = TypeVar("R")
 PlatformCommand = Literal["up", "restart", "down"]
 
 
@@ -47,7 +46,7 @@ class Transport(ABC):
     def start(self, operation: AnyOperation, **arguments: Any) -> Any:
         """Runs an operation. A long one is only started, and the result has its ``work`` ID."""
 
-    def retrying(self, read: Callable[[], R]) -> R:
+    def retrying[R](self, read: Callable[[], R]) -> R:
         """Calls a read-only method, again and again while the platform restarts."""
         return read()
 

@@ -7,7 +7,7 @@ import socket
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 from uuid import uuid4
 
 import psycopg
@@ -34,7 +34,6 @@ _TAKEOVER_TIMEOUT_S = 9.0
 _MAX_IDLE_CONNECTIONS = 2
 """The maximum number of idle reader connections pooled per schema."""
 _TRY_LOCK_SQL = "SELECT pg_try_advisory_lock(hashtext($1), 0)"
-_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,7 +175,7 @@ class _Session(SqlConnection):
         finally:
             self._in_transaction = False
 
-    def _run_query(self, operation: Callable[[PostgresConnection], _Result]) -> _Result:
+    def _run_query[Result](self, operation: Callable[[PostgresConnection], Result]) -> Result:
         with _translate_errors():
             try:
                 return operation(self._link)

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Generator
 from contextlib import closing
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import psycopg
 from psycopg.adapt import Loader
@@ -28,7 +28,6 @@ _DEFAULT_PARAMETERS: dict[str, str | int] = {
     "application_name": "tondo",
     **{name.replace("user", "tcp_user"): value for name, value in _KEEPALIVE_SETTINGS.items()},
 }
-_Result = TypeVar("_Result")
 
 
 def open_connection(url: str, password_file: str = "") -> PostgresConnection:
@@ -101,12 +100,12 @@ class _IntegerLoader(Loader):
 class PostgresConnection(psycopg.Connection[Any]):
     """A connection that times out if the server stops responding."""
 
-    def wait(self, gen: Generator[Any, Any, _Result], *args: Any, **kwargs: Any) -> _Result:
+    def wait[Result](self, gen: Generator[Any, Any, Result], *args: Any, **kwargs: Any) -> Result:
         return super().wait(self._with_timeout(gen), *args, **kwargs)
 
-    def _with_timeout(
-        self, operation: Generator[Any, Any, _Result]
-    ) -> Generator[Any, Any, _Result]:
+    def _with_timeout[Result](
+        self, operation: Generator[Any, Any, Result]
+    ) -> Generator[Any, Any, Result]:
         deadline = time.monotonic() + _READ_TIMEOUT_S
         try:
             event = next(operation)

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from functools import cached_property
 from importlib import import_module
-from typing import Any, NewType, ParamSpec, TypeVar, cast
+from typing import Any, NewType, cast
 
 from pydantic import BaseModel, Field, ValidationError
 
@@ -56,8 +56,6 @@ current_interface: ContextVar[str] = ContextVar("tondo_interface", default="")
 _API_PREFIX = "/api/v1"
 NewFile = NewType("NewFile", str)
 """The path of an operation's output file. HTTP clients can download it afterward."""
-P = ParamSpec("P")
-R = TypeVar("R", covariant=True)
 Page = NewType("Page", str)
 """An HTML page returned by an operation."""
 _FILE_SCHEMA: dict[str, Any] = {"format": "file"}
@@ -362,7 +360,7 @@ def check_caller(
     return names
 
 
-def operation(
+def operation[**P, R](
     method: str,
     path: str,
     role: Role,

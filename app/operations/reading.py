@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from contextvars import ContextVar
 from functools import wraps
 from pathlib import Path
-from typing import TYPE_CHECKING, ParamSpec, TypeVar
+from typing import TYPE_CHECKING
 
 from tondo.app.installation.audit_log.from_nodes import create_read_counter
 from tondo.app.installation.audit_log.reads import COUNTED_ACTIONS
@@ -24,13 +24,11 @@ from tondo.serving.reads import DataRead, ReadCounter
 if TYPE_CHECKING:
     from tondo.features.definitions.plan import ServicePlan
 
-P = ParamSpec("P")
-R = TypeVar("R")
 _named_data = ContextVar[list[tuple[Platform, str, str, tuple[str, ...]]]]("tondo_named_data")
 _counters: dict[Path, ReadCounter] = {}
 
 
-def returns_data(action: str) -> Callable[[Callable[P, R]], Callable[P, R]]:
+def returns_data[**P, R](action: str) -> Callable[[Callable[P, R]], Callable[P, R]]:
     """Audits each successful call as a read of what it passes to ``name_data``.
 
     It goes below ``@operation`` or a route's decorator, and so covers every interface.

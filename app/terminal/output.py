@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import typer
 
@@ -20,8 +20,7 @@ from tondo.app.terminal.text import (
 
 _MAX_RICH_ROWS = 1_000
 """Longer tables are printed as plain lines, since rich takes seconds to measure them."""
-Row = TypeVar("Row")
-Columns = Mapping[str, Callable[[Row], Any]]
+type Columns[Row] = Mapping[str, Callable[[Row], Any]]
 
 
 class Output(StrEnum):

@@ -103,4 +103,4 @@ def _random_values(rng: np.random.Generator, dtype: str) -> list[object]:
         return [f"name-{int(number)}" for number in numbers]
     if dtype == "bool":
         return [bool(number > 20) for number in numbers]
-    return numbers.tolist() if dtype == "float" else [int(number) for number in numbers]
+    return list(map(float if dtype == "float" else int, numbers))

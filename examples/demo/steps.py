@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import asdict
-from typing import TypeVar
 
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
@@ -24,7 +23,6 @@ from tondo.examples.demo.verification import verify
 from tondo.examples.demo.what_if import replay_change
 from tondo.features.system.progress import ProgressCallback
 
-R = TypeVar("R", bound=DemoStepResult)
 StepCallback = Callable[[Step], None]
 
 
@@ -39,7 +37,7 @@ class DemoRunner:
         self._on_step = on_step
         self.steps: list[Step] = []
 
-    def run(self, name: str, work: Callable[[], R]) -> R:
+    def run[R: DemoStepResult](self, name: str, work: Callable[[], R]) -> R:
         """Runs a step and returns its result. Raises Ended if it fails with an error."""
         start_time = time.monotonic()
         try:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
 
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
@@ -31,7 +32,7 @@ from tondo.features.language.expressions import Expr
 from tondo.features.language.python_calls import calls_python
 from tondo.features.language.types import annotate_types, can_fail
 from tondo.features.values.dtypes import DType, as_list, is_list
-from tondo.features.values.windows import Time, resolve_hop, window_start
+from tondo.features.values.windows import resolve_hop, window_start
 
 _MAX_SMALL_K = 8
 
@@ -344,7 +345,7 @@ class AggregationGroup:
     algebras: tuple[Algebra, ...]
     segment: int = 0
 
-    def oldest_hop(self, query_time: Time) -> Time:
+    def oldest_hop[Time: (int, npt.NDArray[np.int64])](self, query_time: Time) -> Time:
         """Returns the start of the oldest hop that a windowed group keeps at a time (µs)."""
         return window_start(query_time, self.window or 0, self.segment or self.hop or 1)
 

@@ -78,7 +78,8 @@ def _decode_scalar(value: Any) -> Any:
 
 def _decode_plan(**field_values: Any) -> ServicePlan:
     maps = {name: FrozenMap(field_values.get(name, {})) for name in _form(ServicePlan).maps}
-    return ServicePlan(**field_values | maps)
+    field_values.update(maps)
+    return ServicePlan(**field_values)
 
 
 def _decode_literal(value: Any, dtype: str | None, unit: int | None = None) -> Lit:

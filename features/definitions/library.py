@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from tondo.features.definitions.comparison import matches_fingerprint
 from tondo.features.definitions.derivations import map_inputs
@@ -29,7 +29,6 @@ from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
 
 ContextFactory = Callable[[Definition], AbstractContextManager[Any]]
-Kind = TypeVar("Kind", Entity, Source, FeatureView, RequestView, FeatureService)
 _KIND_LABELS = {
     Entity: ("entity", "entities"),
     Source: ("source", "sources"),
@@ -172,14 +171,18 @@ class Library:
         }
         return [view for version, view in previous_views.items() if version not in current_versions]
 
-    def _get(self, kind: type[Kind], name: str) -> Kind:
+    def _get[Kind: (Entity, Source, FeatureView, RequestView, FeatureService)](
+        self, kind: type[Kind], name: str
+    ) -> Kind:
         definition = self._definitions.get((kind, name))
         if isinstance(definition, kind):
             return definition
         names, (singular, plural) = [each.name for each in self._all(kind)], _KIND_LABELS[kind]
         raise NotFound(f"{singular} {name!r} not found", did_you_mean(name, names, plural))
 
-    def _all(self, kind: type[Kind]) -> list[Kind]:
+    def _all[Kind: (Entity, Source, FeatureView, RequestView, FeatureService)](
+        self, kind: type[Kind]
+    ) -> list[Kind]:
         return [each for each in self._definitions.values() if isinstance(each, kind)]
 
     def entity(self, name: str) -> Entity:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, fields
-from typing import Any, TypeVar
+from typing import Any
 
 import orjson
 
@@ -31,7 +31,6 @@ from tondo.features.language.functions.registry import FUNCTIONS
 from tondo.features.user_code.specs import FunctionSpec, Parameter, ResultField
 from tondo.features.values.checks import BareNumber
 
-_Class = TypeVar("_Class", bound=type)
 _FORM_ATTRIBUTE = "_stored_form"
 _PLAIN_TYPES = frozenset({type(None), bool, int, float, str})
 _OPTIONAL_FIELDS = frozenset(
@@ -66,15 +65,15 @@ class StoredForm:
     extension: tuple[str, str] | None = None
 
 
-def stored_as(
+def stored_as[Class: type](
     name: str,
     *maps: str,
     attributes: Mapping[str, str] | None = None,
     extension: tuple[str, str] | None = None,
-) -> Callable[[_Class], _Class]:
+) -> Callable[[Class], Class]:
     """Gives a dataclass its ``StoredForm``, which must never change. Subclasses inherit it."""
 
-    def decorate(cls: _Class) -> _Class:
+    def decorate(cls: Class) -> Class:
         form = StoredForm(name, attributes or _init_fields(cls), maps, extension)
         setattr(cls, _FORM_ATTRIBUTE, form)
         return cls

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from tondo.features.definitions.derivations import Select
 from tondo.features.definitions.sources import Source
@@ -24,8 +23,6 @@ from tondo.features.offline.iceberg.files import remove_files
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.tables.data_files import FileLayout
 from tondo.features.values.time_ranges import Ranges, TimeRange, since, widen
-
-Result = TypeVar("Result")
 
 
 def start_engine(
@@ -103,7 +100,7 @@ class Computation:
         """Deletes the files of a recomputed result."""
         remove_files(path for path in rows.paths if path.startswith(self._workspace.scratch))
 
-    def run(self, name: str, task: Callable[[], Result]) -> Result:
+    def run[Result](self, name: str, task: Callable[[], Result]) -> Result:
         """Runs Tondo code that reads rows."""
         return self._workspace.run(name, task)
 

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from tondo.features.derived.columns import ResultColumn
 from tondo.features.derived.output import Output, WrittenRows
 from tondo.features.derived.recomputation import RowFiles
-
-Result = TypeVar("Result")
 
 
 class Engine(Protocol):
@@ -33,7 +31,7 @@ class Engine(Protocol):
 class Cluster(Protocol):
     """A Ray cluster whose nodes can all reach the lake."""
 
-    def run(
+    def run[Result](
         self, job: str, stage: str, task: Callable[[], Result], memory: float | None = None
     ) -> Result:
         """Runs Tondo code as a task named ``job:stage``, whose queries use ``memory`` bytes."""

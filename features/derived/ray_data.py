@@ -115,4 +115,5 @@ def decode_output(data: dict[str, Any]) -> Output:
     """Restores the output from a request."""
     schema = pa.ipc.read_schema(pa.py_buffer(bytes.fromhex(data["layout"]["schema"])))
     layout = FileLayout(**data["layout"] | {"schema": schema})
-    return Output(**data | {"source": from_data(data["source"]), "layout": layout})
+    fields: dict[str, Any] = {**data, "source": from_data(data["source"]), "layout": layout}
+    return Output(**fields)

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from tondo.features.definitions.sources import Source
 from tondo.features.values.time_ranges import TimeRange
 
 __all__ = ["History", "Recomputation", "RowFiles", "TimeRange"]
-Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +89,6 @@ class Recomputation(Protocol):
         """Deletes the files of a recomputed result early."""
         ...
 
-    def run(self, name: str, task: Callable[[], Result]) -> Result:
+    def run[Result](self, name: str, task: Callable[[], Result]) -> Result:
         """Runs Tondo code that reads rows: here, or as a Ray task if the run uses a cluster."""
         ...

@@ -5,7 +5,6 @@ from __future__ import annotations
 import uuid
 from collections.abc import Callable, Collection
 from contextlib import suppress
-from typing import TypeVar
 
 from pyarrow.fs import FileSelector
 
@@ -15,8 +14,6 @@ from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.iceberg.files import files_written_by, remove_files
 from tondo.features.offline.tables.derived_state import read_state
 from tondo.features.system.lake_files import resolve_file_system
-
-Result = TypeVar("Result")
 
 
 class Workspace:
@@ -44,7 +41,7 @@ class Workspace:
         with suppress(OSError):  # the next run tries again
             self._clean_up()
 
-    def run(self, stage: str, task: Callable[[], Result]) -> Result:
+    def run[Result](self, stage: str, task: Callable[[], Result]) -> Result:
         """Runs Tondo code that reads rows: on the cluster if there is one."""
         if self.cluster is None:
             return task()

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import ray
 
 from tondo.features.derived.connection import RESERVED, Limits
 from tondo.features.on_ray.capacity import read_capacity
 from tondo.features.on_ray.task_runner import TaskRunner
-
-Result = TypeVar("Result")
 
 
 class RayCluster:
@@ -21,7 +19,7 @@ class RayCluster:
     def __init__(self, *, may_scale_up: bool = False) -> None:
         self._may_scale_up = may_scale_up
 
-    def run(
+    def run[Result](
         self, job: str, stage: str, task: Callable[[], Result], memory: float | None = None
     ) -> Result:
         """Runs Tondo code as a task named ``job:stage``, whose queries use ``memory`` bytes."""

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Iterator, Sequence
 from operator import itemgetter
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pyarrow as pa
 import ray
@@ -26,9 +26,6 @@ from tondo.features.system.compute_time import count, with_compute_time
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.user_code.locations import with_stores
 
-Work = TypeVar("Work")
-Result = TypeVar("Result")
-
 
 class RayRunner:
     """Runs each job stage as a Ray dataset, with one task per work item.
@@ -41,7 +38,7 @@ class RayRunner:
         self._progress = progress
         silence_ray_data()
 
-    def __call__(
+    def __call__[Work, Result](
         self, stage: str, task: Callable[[Work], Result], work: Sequence[Work]
     ) -> list[Result]:
         """Runs ``task`` on each work item and returns the results in order.

@@ -13,7 +13,6 @@ from typing import Any
 import ray
 
 from tondo.features.errors import TondoError
-from tondo.features.offline.joining.staged_join import Result, Work
 from tondo.features.on_ray.capacity import read_capacity
 from tondo.features.system.capacity import TaskOptions
 from tondo.features.system.compute_time import ComputeTime, count, with_compute_time
@@ -38,7 +37,7 @@ class TaskRunner:
         self._progress = progress
         self._options = options or {"num_cpus": 1}
 
-    def __call__(
+    def __call__[Work, Result](
         self, stage: str, task: Callable[[Work], Result], work: Sequence[Work]
     ) -> list[Result]:
         """Runs ``task`` on each work item and returns the results in order."""

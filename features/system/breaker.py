@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from typing import TypeVar
 
 from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import DeadlinePassed, TondoError, Unavailable
 from tondo.features.system.clock import Clock
 
-Result = TypeVar("Result")
 BackgroundTask = Callable[[], None]
 
 _HISTORY_MASK = (1 << 32) - 1
@@ -75,7 +73,7 @@ class Breaker:
         """Whether none of the last 32 calls failed or was slow."""
         return not self.is_open and self._bad_call_bits == 0
 
-    def call(self, work: Callable[[], Result], slow_us: int = 0) -> Result:
+    def call[Result](self, work: Callable[[], Result], slow_us: int = 0) -> Result:
         """Calls ``work`` and returns its result. Raises Unavailable if the breaker is open.
 
         ``slow_us`` overrides the slow-call threshold for this call.
@@ -117,7 +115,7 @@ class Breaker:
                 self.is_open, self._successful_probes = True, self._required_probes - 1
                 self._last_probe_time = now - self._probe_interval_us
 
-    def _run_and_record(self, work: Callable[[], Result], threshold_us: int) -> Result:
+    def _run_and_record[Result](self, work: Callable[[], Result], threshold_us: int) -> Result:
         start, failure, was_open = self._clock.now(), None, self.is_open
         try:
             return work()

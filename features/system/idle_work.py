@@ -8,13 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.system.clock import Clock
 from tondo.features.system.operating_system import enter_idle_class
 
-T = TypeVar("T")
 _STARVED_US = SECOND // 4
 _RETRY_AFTER_US = MINUTE
 
@@ -28,7 +26,7 @@ class IdleWorker:
         self._paused_until = 0
         self._is_warm = False
 
-    def iterate(self, steps: Iterator[T]) -> Iterator[T]:
+    def iterate[T](self, steps: Iterator[T]) -> Iterator[T]:
         """Yields the items of ``steps``. Each must take only milliseconds, and not be None."""
         if not self._is_warm:  # the first steps import libraries, which takes too long
             self._is_warm = True

@@ -7,9 +7,8 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextvars import copy_context
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 _MAX_THREADS = 32
 _STALL_S = 0.05
 """After this long, a worker that waits for a server lets another one compute."""
@@ -32,11 +31,11 @@ class WorkerPool(ThreadPoolExecutor):
         self._changed = threading.Condition()
         self._io_threads = ThreadPoolExecutor(_MAX_THREADS, f"{name}-io")
 
-    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+    def submit[T](self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         """Schedules a call. Calls start in order."""
         return super().submit(self._run, partial(fn, *args, **kwargs))
 
-    def _run(self, function: Callable[[], T]) -> T:
+    def _run[T](self, function: Callable[[], T]) -> T:
         _worker.pool = self
         with self._changed:
             ticket, self._next_ticket = self._next_ticket, self._next_ticket + 1
@@ -48,7 +47,7 @@ class WorkerPool(ThreadPoolExecutor):
         finally:
             self._add_slots(1)
 
-    def _call_server(self, function: Callable[[], T]) -> T:
+    def _call_server[T](self, function: Callable[[], T]) -> T:
         future = self._io_threads.submit(copy_context().run, function)
         if not wait([future], _STALL_S).done:
             self._add_slots(1)

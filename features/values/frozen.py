@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import fields, is_dataclass
-from typing import Any, TypeVar
-
-V = TypeVar("V")
+from typing import Any
 
 
-class FrozenMap(Mapping[str, V]):
+class FrozenMap[V](Mapping[str, V]):
     """An ordered, immutable mapping that is hashable, picklable and compared by value."""
 
     __slots__ = ("_by_name", "pairs")

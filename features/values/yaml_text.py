@@ -99,12 +99,11 @@ class _BoundedLoader(yaml.SafeLoader):
             mark = cast("Any", self).get_mark()
             raise yaml.MarkedYAMLError(problem="a number is too large", problem_mark=mark) from None
 
-    def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
+    def compose_node(self, parent: yaml.Node | None, index: yaml.Node | int | None) -> yaml.Node:
         """Composes a node, and records for an anchor how much each alias of it will add."""
         event = cast("Any", self).peek_event()
         if isinstance(event, yaml.AliasEvent):
             node = super().compose_node(parent, index)
-            assert node is not None
             assert event.anchor is not None
             if node.end_mark is None:
                 raise _yaml_error("an alias refers to the value that contains it", node)

@@ -9,7 +9,6 @@ import asyncio
 import secrets
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import TypeVar
 
 import orjson
 
@@ -46,7 +45,6 @@ from tondo.genai_gateway.guardrails.visitor import visit_embedding, visit_media,
 from tondo.genai_gateway.money.tokens import part_text
 
 _ChannelKey = tuple[str, int, int]
-_Texts = TypeVar("_Texts", bound=EmbeddingRequest)
 _MAX_INLINE_CHARS = 50_000
 
 
@@ -114,7 +112,7 @@ class GuardrailLayer:
         visitor = self._create_visitor(exchange, Vault.for_text(_request_text(exchange.request)))
         return await asyncio.to_thread(redact_request, exchange.request, visitor)
 
-    async def embedding(self, exchange: Exchange, request: _Texts) -> _Texts:
+    async def embedding[Texts: EmbeddingRequest](self, exchange: Exchange, request: Texts) -> Texts:
         """Returns a redacted embedding or rerank request. Raises Blocked."""
         if not exchange.route.policy:
             return request

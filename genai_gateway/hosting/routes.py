@@ -73,7 +73,7 @@ def write_hosted_models(path: Path, models: Iterable[HostedModel]) -> bool:
 def read_hosted_models(path: Path) -> list[HostedModel]:
     """Returns the models in the file."""
     models: list[dict[str, Any]] = orjson.loads(path.read_bytes())["models"]
-    return [HostedModel(**each | {"adapters": tuple(each["adapters"])}) for each in models]
+    return [replace(HostedModel(**each), adapters=tuple(each["adapters"])) for each in models]
 
 
 class RouteTable(Mapping[str, Route]):

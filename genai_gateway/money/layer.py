@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
-from typing import TypeVar
 
 from tondo.genai_gateway.conversation import (
     Answer,
@@ -36,8 +35,6 @@ from tondo.genai_gateway.money.tokens import estimate_input_tokens, max_input_to
 from tondo.genai_gateway.upstreams.routing import Route
 from tondo.genai_gateway.usage_fields import is_web_search_event
 
-_T = TypeVar("_T")
-_Computed = TypeVar("_Computed", EmbeddingAnswer, RerankAnswer)
 _NO_LIMITS, ANY_PROJECT = ProjectLimits(), "*"
 """The ``*`` entry holds the default limits for projects that set none."""
 _BYTES_PER_TOKEN = 4
@@ -91,12 +88,12 @@ class MeteringLayer:
             return reply
         return _meter_stream(reply, bill)
 
-    async def embed(
+    async def embed[Computed: (EmbeddingAnswer, RerankAnswer)](
         self,
         exchange: Exchange,
         request: EmbeddingRequest,
-        compute: Callable[[], Awaitable[_Computed]],
-    ) -> _Computed:
+        compute: Callable[[], Awaitable[Computed]],
+    ) -> Computed:
         """Reserves quota, runs an embedding or rerank call and charges for its usage.
 
         Raises Limited or OutOfBudget if a limit would be exceeded, or BadRequest if a budget
@@ -172,7 +169,7 @@ class _Bill:
     def _request(self) -> ChatRequest | EmbeddingRequest:
         return self._embedding_request or self._exchange.request
 
-    async def settle_on_failure(self, reply: Awaitable[_T]) -> _T:
+    async def settle_on_failure[T](self, reply: Awaitable[T]) -> T:
         """Awaits the reply, and settles the bill if the call fails or is canceled."""
         try:
             return await reply

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Protocol, TypeVar
+from typing import Any, Protocol
 
 import orjson
 
@@ -52,7 +52,6 @@ from tondo.genai_gateway.providers.identifiers import rename_calls, rename_tool
 from tondo.genai_gateway.upstreams.credentials import Authentication, Secret
 from tondo.genai_gateway.usage_fields import extract_usage
 
-_Parsed = TypeVar("_Parsed")
 _DRAIN_TIMEOUT_S = 1.0
 _UNSUPPORTED_PATH_STATUSES = frozenset({404, 405, 501})
 _MIN_SECRET_LENGTH = 16
@@ -216,7 +215,7 @@ class RemoteBackend(Backend):
             message = self._redact(message)[:_MAX_ERROR_LENGTH]
             error = orjson.loads(self._redact(orjson.dumps(failure.details.error).decode()))
             details = replace(failure.details, schema=self._adapter.schema, error=error)
-            args = (message, *other_args, details)
+            args: Any = (message, *other_args, details)
             raise type(failure)(*args) from None
 
     def _redact(self, text: str) -> str:
@@ -343,7 +342,7 @@ class RemoteChat(PreparedChat):
             finally:
                 response.close()
 
-    async def _send(self, send: Callable[[Call], Awaitable[_Parsed]]) -> _Parsed:
+    async def _send[Parsed](self, send: Callable[[Call], Awaitable[Parsed]]) -> Parsed:
         """Sends the call, using its fallback if the server does not support the path."""
         try:
             return await send(self._call)
@@ -456,7 +455,7 @@ def _validate_media(media: Media) -> None:
         b64decode(media.data)
 
 
-def _parse_or_raise[Parsed](read: Callable[[], _Parsed]) -> _Parsed:
+def _parse_or_raise[Parsed](read: Callable[[], Parsed]) -> Parsed:
     try:
         return read()
     except _PARSE_ERRORS as error:

@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
-from typing import TypeVar
 
 from tondo.genai_gateway.errors import UpstreamTimedOut
 from tondo.genai_gateway.events import Event, Stream
-
-_T = TypeVar("_T")
 
 
 class UpstreamDeadline:
@@ -25,7 +22,7 @@ class UpstreamDeadline:
         """Seconds until the deadline."""
         return self.end - self._loop.time()
 
-    async def wait_for(self, call: Awaitable[_T], seconds: float, description: str) -> _T:
+    async def wait_for[T](self, call: Awaitable[T], seconds: float, description: str) -> T:
         """Awaits ``call``. Raises UpstreamTimedOut if ``seconds`` or the deadline is exceeded."""
         remaining_s = self.remaining_s
         try:

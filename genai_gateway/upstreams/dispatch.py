@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TypeVar
 
 from tondo.genai_gateway.clock import SECOND, Clock
 from tondo.genai_gateway.conversation import (
@@ -59,8 +58,6 @@ _BAD_REQUEST_STATUSES = frozenset({400, 413, 422})
 # Start relaying after this long, even if the model has only sent heartbeats. Otherwise a proxy may
 # close the idle connection, and the client would pay for a retry.
 RELAY_AFTER_S = 5.0
-
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,13 +135,13 @@ class Dispatcher:
             exchange, lambda backend, target: backend.rerank(request, target.model)
         )
 
-    async def _call_unary(
-        self, exchange: Exchange, call_backend: Callable[[Backend, Target], Awaitable[_T]]
-    ) -> _T:
+    async def _call_unary[T](
+        self, exchange: Exchange, call_backend: Callable[[Backend, Target], Awaitable[T]]
+    ) -> T:
         route = exchange.route
         deadline = UpstreamDeadline(route.timeouts.total())
 
-        async def attempt(target: Target, timeout_s: float) -> tuple[Target, _T]:
+        async def attempt(target: Target, timeout_s: float) -> tuple[Target, T]:
             exchange.attempts += 1
             call = call_backend(self._backends[target.provider], target)
             with _track_billable_failure(exchange, target):
@@ -166,14 +163,14 @@ class Dispatcher:
             return await asyncio.to_thread(estimate_input_tokens, request, target.tokenizer)
         return token_count
 
-    async def _try_targets(
+    async def _try_targets[T](
         self,
         route: Route,
         targets: tuple[Target, ...],
-        attempt: Callable[[Target, float], Awaitable[_T]],
+        attempt: Callable[[Target, float], Awaitable[T]],
         deadline: UpstreamDeadline,
         rng: random.Random | None = None,
-    ) -> _T:
+    ) -> T:
         """Tries the targets and returns the first successful result.
 
         A failure counts against a target only if another target succeeds or is still untried. A
@@ -485,17 +482,17 @@ async def _close_stream(stream: Stream) -> None:
 
 
 async def race_with_delay[T](
-    call_primary: Callable[[], Awaitable[_T]],
-    call_backup: Callable[[], Awaitable[_T]],
+    call_primary: Callable[[], Awaitable[T]],
+    call_backup: Callable[[], Awaitable[T]],
     after_s: float,
-    discard: Callable[[_T], Awaitable[None]],
-) -> _T:
+    discard: Callable[[T], Awaitable[None]],
+) -> T:
     """Races two calls, starting the second after ``after_s`` seconds.
 
     The slower call is canceled. If it has already finished, its result is passed to ``discard``.
     Raises the first call's error if both calls fail, or if it fails before the second call starts.
     """
-    tasks: list[asyncio.Future[_T]] = [asyncio.ensure_future(call_primary())]
+    tasks: list[asyncio.Future[T]] = [asyncio.ensure_future(call_primary())]
     try:
         done, _ = await asyncio.wait(tasks, timeout=after_s)
         if not done:
@@ -508,9 +505,9 @@ async def race_with_delay[T](
     return winner.result()
 
 
-async def _wait_for_first_success[T](tasks: list[asyncio.Future[_T]]) -> asyncio.Future[_T]:
+async def _wait_for_first_success[T](tasks: list[asyncio.Future[T]]) -> asyncio.Future[T]:
     """Returns the first task to succeed, or ``tasks[0]`` if they all fail."""
-    pending: set[asyncio.Future[_T]] = set(tasks)
+    pending: set[asyncio.Future[T]] = set(tasks)
     while pending:
         done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
         for task in tasks:
@@ -520,7 +517,7 @@ async def _wait_for_first_success[T](tasks: list[asyncio.Future[_T]]) -> asyncio
 
 
 async def _cancel_tasks[T](
-    tasks: list[asyncio.Future[_T]], discard: Callable[[_T], Awaitable[None]]
+    tasks: list[asyncio.Future[T]], discard: Callable[[T], Awaitable[None]]
 ) -> None:
     for task in tasks:
         task.cancel()

@@ -6,7 +6,6 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from secrets import token_hex
 from time import perf_counter_ns
-from typing import TypeVar
 
 from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import BadInput, DeadlinePassed
@@ -48,7 +47,6 @@ _CANDIDATE_BYTES = 32
 """The size of a short row as JSON. A request with over 1,000 candidates is therefore long."""
 _LONG_SIZE_BUCKET = LONG.bit_length()
 _LONG_REQUEST_POOL = WorkerPool(2, "tondo:long", unpin_thread)
-T = TypeVar("T")
 
 
 class Admitted(Deadline):
@@ -148,7 +146,7 @@ class Admitted(Deadline):
         """Whether the request is large enough to block the event loop."""
         return self._size > _LONG_SIZE_BUCKET
 
-    async def run_when_loaded(self, predictor: Predictor, answer: Callable[[Predictor], T]) -> T:
+    async def run_when_loaded[T](self, predictor: Predictor, answer: Callable[[Predictor], T]) -> T:
         """Runs ``answer`` once the required models are in memory. Raises DeadlinePassed.
 
         Waiting for a model does not block other requests. Neither does a long request, which runs
@@ -159,7 +157,7 @@ class Admitted(Deadline):
             return await predictor.answered(timed_call, None)
         return await predictor.answered(BUSY_LOOP.working_beside()(timed_call), _LONG_REQUEST_POOL)
 
-    def run_timed(self, predictor: Predictor, answer: Callable[[Predictor], T]) -> T:
+    def run_timed[T](self, predictor: Predictor, answer: Callable[[Predictor], T]) -> T:
         """Runs ``answer`` and records its duration. Raises DeadlinePassed."""
         self.check()
         if predictor.may_wait:  # waiting for another process uses no CPU here, so it is not timed

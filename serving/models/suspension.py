@@ -11,7 +11,6 @@ import threading
 from collections.abc import Callable
 from functools import partial
 from time import perf_counter, perf_counter_ns
-from typing import TypeVar
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import DeadlinePassed, TondoError, Unavailable
@@ -28,7 +27,6 @@ _BAD_CALL_THRESHOLD = 16
 _CHECKS_TO_RESUME = 3
 _DEFAULT_POLICY = ServingPolicy("")
 _log = logging.getLogger("tondo.serving")
-T = TypeVar("T")
 
 
 class ModelCircuitBreaker:
@@ -53,7 +51,7 @@ class ModelCircuitBreaker:
         }
         return breaker
 
-    def call(
+    def call[T](
         self, name: str, check: HealthProbe | None, work: Callable[..., T], *arguments: object
     ) -> T:
         """Calls a model. Raises Unavailable immediately if the model is suspended."""
@@ -72,7 +70,7 @@ class ModelCircuitBreaker:
         if name not in self._health_by_model and latency_us >= self._slow_threshold_us(name):
             self._get_health(name).note(is_bad=True)
 
-    def _call_and_record(
+    def _call_and_record[T](
         self, health: _ModelHealth, check: HealthProbe | None, function: Callable[[], T]
     ) -> T:
         name = health.name

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from itertools import groupby
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import orjson
 
@@ -39,7 +39,6 @@ _IDLE_S = 60.0
 """The idle timeout after which a stream is closed."""
 
 Send = Callable[[Message], Awaitable[None]]
-T = TypeVar("T")
 ResponseLine = Mapping[str, object]
 
 
@@ -118,7 +117,7 @@ class _NdjsonStream:
         )
         self._deadline: Deadline = NO_DEADLINE if timeout is None else admitted_request
 
-    async def wait_for_client(self, awaitable: Awaitable[T]) -> T:
+    async def wait_for_client[T](self, awaitable: Awaitable[T]) -> T:
         """Awaits a client read or write. Raises DeadlinePassed on timeout."""
         try:
             async with asyncio.timeout(min(self._deadline.left() / SECOND, _IDLE_S)):

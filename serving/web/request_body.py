@@ -7,7 +7,7 @@ import gzip
 import io
 import zlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, MutableMapping
-from typing import Any, TypeVar
+from typing import Any
 
 from tondo.features.errors import BadInput
 from tondo.features.system.deadline import Deadline
@@ -16,7 +16,6 @@ from tondo.serving.inputs.body import MAX_BODY, body_too_large_error
 
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
-T = TypeVar("T")
 CLIENT_GONE = 0
 """The deadline set when a client is too slow or disconnects. This is not a service failure."""
 _GZIP_MAGIC = b"\x1f\x8b"
@@ -92,7 +91,7 @@ class IncomingBody:
         if not self.is_read:
             await discard_body(self._receive)
 
-    async def await_reply(self, reply: Awaitable[T], deadline: Deadline) -> T:
+    async def await_reply[T](self, reply: Awaitable[T], deadline: Deadline) -> T:
         """Awaits a response, expiring its deadline if the client disconnects."""
 
         async def watch_disconnect() -> None:

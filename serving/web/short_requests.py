@@ -85,7 +85,7 @@ class ShortRequests(CoalescingHttpProtocol):
         self._ready = _ready_requests.setdefault(self.server_state, ReadyRequests(self.loop))
         self._ready.has_accepted, self._raw_transport = True, transport
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes) -> None:  # type: ignore[override]
         """Handles bytes received on the connection."""
         if self._suspended_request is not None:
             self._held_data += data
@@ -148,7 +148,7 @@ class ShortRequests(CoalescingHttpProtocol):
 
     def on_header(self, name: bytes, value: bytes) -> None:
         """Collects a header."""
-        self.headers.append((name.lower(), value))
+        self.headers.append((name.lower(), value.rstrip(b" \t")))
 
     def on_headers_complete(self) -> None:
         """Chooses between the fast path and the ASGI path."""

@@ -83,5 +83,5 @@ def describe_rows(tables: Sequence[pa.Table], time_column: str) -> BacktestRows:
     if not count or any(time_column not in table.column_names for table in tables):
         return {"rows": count, "first": None, "last": None}
     times = np.concatenate([read_times(table, time_column) for table in tables])
-    first, last = format_timestamp(times.min()), format_timestamp(times.max())
+    first, last = format_timestamp(int(times.min())), format_timestamp(int(times.max()))
     return {"rows": count, "first": first, "last": last}

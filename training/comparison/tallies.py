@@ -134,7 +134,7 @@ class ColumnTally:
         values = np.asarray(column, np.float64)
         if edges is grid_edges():
             return grid_bins(values)
-        return np.searchsorted(np.append(edges, np.nan), values, side="right") - 1
+        return np.asarray(np.searchsorted(np.append(edges, np.nan), values, side="right") - 1)
 
     def _switch_to_bins(self) -> Floats:
         edges = grid_edges()

@@ -73,7 +73,7 @@ class DraftColumn:
         values = pc.list_value_length(self.values) if self.is_list else self.values
         values = values.cast(pa.int64()) if self.dtype == "time" else values
         floats = values.cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)
-        return np.where(np.abs(floats) < FLOAT32_MAX, floats, np.nan)
+        return np.asarray(np.where(np.abs(floats) < FLOAT32_MAX, floats, np.nan))
 
     @cached_property
     def times(self) -> Ints:

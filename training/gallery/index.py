@@ -29,7 +29,7 @@ def upsert(db: SqlConnection, version: ModelVersion, aliases: Iterable[str]) -> 
         add(db, [version], aliases)
         return
     db.execute("DELETE FROM facts WHERE id = $1", row)
-    _index_attributes(db, [(*row, version)], aliases)
+    _index_attributes(db, [(row[0], version)], aliases)
 
 
 def add(db: SqlConnection, versions: Sequence[ModelVersion], aliases: Iterable[str] = ()) -> None:

@@ -273,6 +273,6 @@ def category_bins(codes: Floats) -> Bins:
     valid_codes = codes[~np.isnan(codes)]
     rows = np.bincount(valid_codes.astype(np.int64))
     frequent_count = (rows >= max(_MIN_BIN_FRACTION * valid_codes.size, _MIN_BIN_SIZE)).sum()
-    edges = np.arange(min(frequent_count, len(rows) - 1), dtype=np.float64)
+    edges = np.arange(min(int(frequent_count), len(rows) - 1), dtype=np.float64)
     counts = np.bincount(np.searchsorted(edges, valid_codes), minlength=len(edges) + 1)
     return Bins(tuple(edges.tolist()), tuple(counts.tolist()), len(codes) - len(valid_codes))

@@ -151,7 +151,7 @@ def _sample_row(
     )
     steps = np.repeat(background_rows[:, None], len(columns) + 1, axis=1)
     for mixed_rows, order in zip(steps, orders, strict=True):
-        for step, column in enumerate(order, 1):
+        for step, column in enumerate(order.tolist(), 1):
             mixed_rows[step:, columns[column]] = row[columns[column]]
     scores = runtime.predict(steps.reshape(-1, len(row))).reshape(
         PERMUTATIONS, len(columns) + 1, -1

@@ -30,7 +30,7 @@ def find_rows(rows: pa.Table, others: pa.Table, columns: Sequence[str]) -> Ints:
     ids = group_ids(pa.concat_tables([rows, others.select(columns).cast(rows.schema)]), columns)
     indexes = np.full(len(ids), -1)
     indexes[ids[len(rows) :]] = np.arange(len(others))
-    return indexes[ids[: len(rows)]]
+    return np.asarray(indexes[ids[: len(rows)]])
 
 
 def retrieved_mask(rows: pa.Table) -> Mask | None:

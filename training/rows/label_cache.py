@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import pyarrow as pa
 
@@ -18,8 +18,6 @@ from tondo.features.values.naming import is_lake_table
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import digest_with_environment
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True, slots=True)
 class LabelCache:
@@ -29,7 +27,7 @@ class LabelCache:
     lake: Lake
     snapshots: Mapping[str, int]
 
-    def __call__(self, inputs: Sequence[Any], compute: Callable[[], T]) -> T:
+    def __call__[T](self, inputs: Sequence[Any], compute: Callable[[], T]) -> T:
         """Returns the result of ``compute``. ``inputs`` are definitions, tables and plain data."""
         if self.cache is None or not (key := self._key(inputs)):
             return compute()

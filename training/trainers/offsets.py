@@ -138,4 +138,4 @@ def _thresholds(levels: Floats32) -> Floats32:
 def _find_steps(levels: Floats32, values: Any, default: int) -> Ints:
     """Returns the leaf of each value. Trees compare 32-bit floats, and go left if less."""
     steps = np.searchsorted(_thresholds(levels), values.astype(np.float32), side="right")
-    return np.where(np.isnan(values), default, steps)
+    return np.asarray(np.where(np.isnan(values), default, steps))

@@ -45,7 +45,7 @@ class Range:
 
     def steps(self) -> list[Any]:
         """Returns up to 16 values spaced evenly on the range's scale."""
-        make_grid = np.geomspace if self.log else np.linspace
+        make_grid: Any = np.geomspace if self.log else np.linspace
         return list(dict.fromkeys(self.clamp(float(n)) for n in make_grid(self.low, self.high, 16)))
 
     def draw(self, rng: np.random.Generator) -> Any:

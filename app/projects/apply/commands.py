@@ -122,7 +122,8 @@ def undo(
     print_message(format_diff(preview["fields"], read_findings(preview)))
     if not yes:
         confirm(f"Restore generation {generation}?")
-    result = current_client().undo(kind, name, **options | {"to": generation})
+    options["to"] = generation
+    result = current_client().undo(kind, name, **options)
     show_result(result, output, lambda: f"{kind}/{name} restored to generation {generation}")
     print_note(
         "Update the project's files too, or the next tondo apply will overwrite this change."

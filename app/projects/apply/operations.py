@@ -39,7 +39,7 @@ from tondo.app.projects.apply.service.applying import (
     plan_resources,
     validate_against_tables,
 )
-from tondo.app.projects.apply.service.leftovers import Changes, with_object_warnings
+from tondo.app.projects.apply.service.leftovers import with_object_warnings
 from tondo.app.projects.apply.service.permissions import authorize_change, resolve_resources
 from tondo.app.projects.apply.service.reused_names import check_reused_names
 from tondo.app.projects.user_code import FUNCTION, check_model_code, find_code
@@ -212,7 +212,7 @@ def _require_project_resources(full_projects: Sequence[str], resources: Sequence
             )
 
 
-def _finish(
+def _finish[Changes: (ChangeSet, ProjectDiff)](
     platform: MetadataStores,
     caller: Identity,
     request: Wanted,
@@ -224,7 +224,7 @@ def _finish(
     return _rate_findings(platform, caller, resources, result)
 
 
-def _rate_findings(
+def _rate_findings[Changes: (ChangeSet, ProjectDiff)](
     platform: MetadataStores, caller: Identity, resources: Sequence[Resource], result: Changes
 ) -> Changes:
     """Applies the ``findings`` settings that the resources' projects will have.

@@ -358,7 +358,7 @@ def _rank(values: pa.Array) -> Ints:
     else:
         codes = values.dictionary_encode(null_encoding="encode")
         ranks = np.asarray(pc.rank(codes.dictionary).take(codes.indices)).astype(np.int64)
-    return np.where(np.asarray(values.is_null(nan_is_null=True)), 0, ranks)
+    return np.asarray(np.where(np.asarray(values.is_null(nan_is_null=True)), 0, ranks))
 
 
 def _to_plain_array(values: pa.Array) -> pa.Array:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from tondo.features.derived.leaks.comparison import Difference, Equality, compare_results
 from tondo.features.derived.leaks.messages import nondeterminism_error, row_order_note
@@ -19,8 +19,6 @@ from tondo.features.derived.recomputation import History, Recomputation, RowFile
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
 from tondo.features.values.time_ranges import widen
-
-Result = TypeVar("Result")
 
 # A tie between two rows survives each shuffle with a probability of one half.
 _SHUFFLES_FOR_FEW_ROWS, _SHUFFLES_FOR_MANY_ROWS = 6, 2
@@ -61,7 +59,7 @@ class Replay:
         """A note for each column that was compared less strictly than usual."""
         return list(self._notes.values())
 
-    def read(self, function: Callable[..., Result], *arguments: Any) -> Result:
+    def read[Result](self, function: Callable[..., Result], *arguments: Any) -> Result:
         """Calls a function that reads rows, on the cluster if there is one."""
         return self.run.run("leak check", partial(function, *arguments))
 

@@ -24,7 +24,6 @@ from tondo.features.language.functions.building import (
 from tondo.features.language.functions.casts import describe_input
 from tondo.features.language.functions.registry import (
     FUNCTIONS,
-    Builder,
     CalendarPart,
     Overload,
     Unit,
@@ -51,7 +50,7 @@ _MAX_TIME = 2**62
 """146,000 years. Truncating or shifting a time beyond it gives null, so neither can overflow."""
 
 
-def _define_part(
+def _define_part[Builder: Callable[..., Any]](
     function: Callable[[Any], Any],
     values: range | None,
     cycle: int | None,

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import cached_property, wraps
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from tondo.features.errors import DefinitionError
 from tondo.features.language.uncalled import UncalledFunction
@@ -20,7 +20,6 @@ from tondo.features.values.dtypes import DType
 NUMBERS = ("int", "float")
 SCALARS = ("bool", "int", "float", "str", "time")
 OVERFLOW = "a 64-bit integer overflow"
-Builder = TypeVar("Builder", bound=Callable[..., Any])
 
 
 class Unit(Enum):
@@ -133,7 +132,7 @@ FUNCTIONS: dict[str, Function] = {}
 """All functions by their stored name. Importing ``expressions`` fills it."""
 
 
-def define(
+def define[Builder: Callable[..., Any]](
     *overloads: Overload,
     examples: Mapping[str, Any],
     op: str = "",
@@ -194,7 +193,7 @@ class WrongArguments(DefinitionError, TypeError):
     """Raised for a call that does not fit the function's signature."""
 
 
-def explain_arguments(example: str) -> Callable[[Builder], Builder]:
+def explain_arguments[Builder: Callable[..., Any]](example: str) -> Callable[[Builder], Builder]:
     """Makes a function respond to missing and unknown arguments with an example."""
 
     def decorate(builder: Builder) -> Builder:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TypeVar, cast
+from typing import cast
 
 from tondo.features.findings import Finding
 from tondo.features.language.aggregations import Aggregation
@@ -53,8 +53,6 @@ from tondo.features.language.units.terms import Term, constant_value, convert_to
 from tondo.features.user_code.specs import PYTHON_OP
 from tondo.features.values.dtypes import DType
 
-Feature = TypeVar("Feature", bound=Aggregation | Expr)
-
 _ORDERING_OPS = frozenset({"lt", "le", "gt", "ge", "bins"})
 
 
@@ -83,7 +81,7 @@ class Units:
         self._is_legacy = is_legacy(expr)
         return self._convert_root(expr).expr
 
-    def convert_all(
+    def convert_all[Feature: Aggregation | Expr](
         self, view: str, features: Mapping[str, Feature], order: Sequence[str]
     ) -> dict[str, Feature]:
         """Converts units in a view's features, visiting derived features in ``order``."""

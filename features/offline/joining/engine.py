@@ -33,9 +33,7 @@ from tondo.features.offline.joining.snapshots import (
 )
 from tondo.features.offline.joining.spine import EVENT_TIME, PART_ROWS, spine_parts
 from tondo.features.offline.joining.staged_join import (
-    Result,
     StageRunner,
-    Work,
     choose_bucket_count,
     refine_bucket_count,
     staged_join,
@@ -233,7 +231,9 @@ def thread_runner(
 ) -> StageRunner:
     """Returns a runner that uses threads, since NumPy and Arrow release the GIL."""
 
-    def run(stage: str, task: Callable[[Work], Result], work: Sequence[Work]) -> list[Result]:
+    def run[Work, Result](
+        stage: str, task: Callable[[Work], Result], work: Sequence[Work]
+    ) -> list[Result]:
         results = []
         with ThreadPoolExecutor(threads) as pool:
             for completed_count, result in enumerate(pool.map(task, work), 1):

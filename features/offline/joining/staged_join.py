@@ -21,7 +21,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Seq
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import numpy as np
 import pyarrow as pa
@@ -71,14 +71,12 @@ _MAX_SMALL_BUCKETS = 32
 ROW_COLUMN = "__row"
 
 _TasksByRole = Mapping[str, Sequence[BucketRange]]
-Work = TypeVar("Work")
-Result = TypeVar("Result")
 
 
 class StageRunner(Protocol):
     """Executes a join stage by mapping a function over its work items."""
 
-    def __call__(
+    def __call__[Work, Result](
         self, stage: str, task: Callable[[Work], Result], work: Sequence[Work]
     ) -> list[Result]:
         """Returns the results in the order of ``work``. ``stage`` is shown to users."""
@@ -154,7 +152,9 @@ def run_sequentially[Work, Result](
 def collecting_failures(run: StageRunner, failures: FailureExamples) -> StageRunner:
     """Returns a runner that adds the function failures of its tasks to ``failures``."""
 
-    def run_stage(stage: str, task: Callable[[Work], Result], work: Sequence[Work]) -> list[Result]:
+    def run_stage[Work, Result](
+        stage: str, task: Callable[[Work], Result], work: Sequence[Work]
+    ) -> list[Result]:
         outcomes = run(stage, partial(_run_collecting, task), work)
         for _, task_failures in outcomes:
             failures.update(task_failures | failures)

@@ -141,7 +141,8 @@ def parse_state(summary: Mapping[str, str]) -> DerivedState | None:
 def _parse_input(data: dict[str, Any]) -> InputState:
     external = ExternalVersion(**data["external"]) if "external" in data else None
     checksums = tuple(map(tuple, data["checksums"]))
-    return InputState(**data | {"checksums": checksums, "external": external})
+    fields: dict[str, Any] = {**data, "checksums": checksums, "external": external}
+    return InputState(**fields)
 
 
 def read_state(lake: Lake, table: str, snapshot: int | None = None) -> DerivedState | None:

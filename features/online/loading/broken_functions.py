@@ -5,14 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TypeVar
 
 from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.user_code.call_counts import CallCounts, count_calls
 from tondo.features.user_code.failures import FailureExamples, FunctionUnavailable
 
-Work = TypeVar("Work")
-Result = TypeVar("Result")
 _MIN_CALLS = 20
 """Fewer rows may well all be bad data."""
 
@@ -20,7 +17,9 @@ _MIN_CALLS = 20
 def counting_calls(run: StageRunner, counts: CallCounts) -> StageRunner:
     """Returns a runner that adds the function calls of its tasks to ``counts``."""
 
-    def run_stage(stage: str, task: Callable[[Work], Result], work: Sequence[Work]) -> list[Result]:
+    def run_stage[Work, Result](
+        stage: str, task: Callable[[Work], Result], work: Sequence[Work]
+    ) -> list[Result]:
         outcomes = run(stage, partial(_run_counting, task), work)
         for _, task_counts in outcomes:
             counts.add(task_counts)

@@ -7,7 +7,6 @@ import itertools
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
 
 import numpy as np
 import pyarrow as pa
@@ -31,7 +30,6 @@ from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.loading.tail_parts import PartWriter, TailPart
 from tondo.features.online.store import Cell
 
-Output = TypeVar("Output")
 _MERGE_BATCH_SIZE = 1_000
 """The number of cells read at a time from each task's output during the merge."""
 
@@ -70,7 +68,7 @@ class CellTasks:
         """Has each task write its cells to a server. Adds their errors to ``errors``."""
         return self._run(lambda _index, cells: writer(cells), errors)
 
-    def _run(
+    def _run[Output](
         self, write: Callable[[int, Iterator[Cell]], Output], errors: CellErrors | None
     ) -> list[Output]:
         view, cut, should_count = self._view, self._cut, errors is not None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import numpy as np
 import pyarrow as pa
@@ -28,8 +28,6 @@ from tondo.features.offline.shuffle.exchange import write_partitioned
 from tondo.features.online.recomputing.backfills import Backfill
 from tondo.features.online.recomputing.served_events import regroup_by_id, with_duplicates
 
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 Backfills = Mapping[str, Mapping[int, Backfill]]
 """The rows that served versions lacked, by role and version number."""
 _CHUNK_ROWS = 500_000
@@ -38,7 +36,7 @@ _CHUNK_ROWS = 500_000
 class Mapper(Protocol):
     """Maps a function over items lazily and in order, possibly in threads."""
 
-    def __call__(
+    def __call__[Item, Result](
         self, function: Callable[[Item], Result], items: Iterable[Item], /
     ) -> Iterator[Result]:
         """Yields the results."""

@@ -14,7 +14,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field
 from time import monotonic
-from typing import Any, Literal, Protocol, TypeVar
+from typing import Any, Literal, Protocol
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import ValueStateError
@@ -26,7 +26,6 @@ from tondo.features.user_code.failures import FailureKind, FunctionUnavailable, 
 from tondo.features.user_code.specs import FunctionSpec
 from tondo.features.values.dtypes import DType
 
-T = TypeVar("T")
 _WAIT_FRACTION = 0.8
 """The share of its remaining time that a request waits. The rest is for the store and the model."""
 _FIRST_POLL_S, _MAX_POLL_S = 0.01, 0.1
@@ -158,7 +157,7 @@ class ReadCalls:
         if failures:
             self._runner.report(failures)
 
-    def map(self, evaluate: Callable[..., T], *columns: Iterable[Any]) -> list[T]:
+    def map[T](self, evaluate: Callable[..., T], *columns: Iterable[Any]) -> list[T]:
         """Like ``map``, but repeats each evaluation until all of its calls have an outcome."""
         rows = [*zip(*columns, strict=True)]
         results: list[Any] = [None] * len(rows)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import DeadlinePassed
@@ -12,7 +11,6 @@ from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Ver
 from tondo.features.system.breaker import Breaker
 from tondo.features.system.deadline import NO_DEADLINE, Deadline, current_deadline
 
-Result = TypeVar("Result")
 _MAX_THREADS = 64
 MAX_WAIT_US = 800 * MILLISECOND
 """The maximum wait for a store regardless of the deadline, after which a fallback is used."""
@@ -64,7 +62,7 @@ class DeadlineReads(OnlineReads):
             entities, lambda batch: self._call_with_deadline(lambda store: store.read(batch, at))
         )
 
-    def _call_with_deadline(self, run_query: Callable[[OnlineReads], Result]) -> Result:
+    def _call_with_deadline[Result](self, run_query: Callable[[OnlineReads], Result]) -> Result:
         deadline = current_deadline()
         if deadline is NO_DEADLINE:
             return run_query(self._store)

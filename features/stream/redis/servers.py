@@ -13,7 +13,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from redis import Redis, exceptions
 from redis.backoff import NoBackoff
@@ -27,8 +27,6 @@ from tondo.features.system.redis_server import (
     read_config,
     read_info,
 )
-
-T = TypeVar("T")
 
 _RETRYABLE_ERRORS = (
     exceptions.AskError,  # also MovedError
@@ -67,7 +65,7 @@ class RedisServers:
         self._cluster: Any = RedisCluster.from_url(url, **options) if is_cluster else None
         self._is_slot_map_stale = False
 
-    def at(self, key: str, work: Callable[[Any], T]) -> T:
+    def at[T](self, key: str, work: Callable[[Any], T]) -> T:
         """Calls ``work`` with the server that owns the key, and returns the result."""
         if self._cluster is None:
             return work(self.any)

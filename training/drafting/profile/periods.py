@@ -30,7 +30,7 @@ def drop_placeholder_times(times: Ints) -> Ints:
     times = times[plausible_time_mask(times)]
     unique_times = np.unique(times)
     if len(unique_times) < 20 or unique_times[1] - unique_times[0] < max(
-        3650 * DAY, 2 * np.ptp(unique_times[1:])
+        3650 * DAY, 2 * int(np.ptp(unique_times[1:]))
     ):
         return times
     return np.extract(times > unique_times[0], times)

@@ -65,4 +65,4 @@ class PriorEvents:
     def latest(self) -> Ints:
         """Returns the index of each row's last earlier event, or -1."""
         rows = np.append(self._rows, -1)[self._end_indices - 1]
-        return np.where(self._end_indices > self._start_indices, rows, -1)
+        return np.asarray(np.where(self._end_indices > self._start_indices, rows, -1))

@@ -109,5 +109,5 @@ class OpenRows:
         if values is not None:
             sums = self._started.sum(values) - self._ended.sum(values)
             signal = (sums / np.where(self.counts, self.counts, np.nan)).round(6)
-        noise = _STANDARD_ERRORS / np.sqrt(max(1, (~np.isnan(signal)).sum()))
+        noise = _STANDARD_ERRORS / np.sqrt(max(1, int((~np.isnan(signal)).sum())))
         return any(abs(correlation(signal, labels)) > noise for labels in self._labels.T)

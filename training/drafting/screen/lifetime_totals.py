@@ -63,7 +63,7 @@ class _Total:
 
     @cached_property
     def _rows(self) -> Mask:
-        return np.asarray(~np.isnan([self.values, *self.references]).any(axis=0))
+        return np.asarray(~np.isnan(np.stack([self.values, *self.references])).any(axis=0))
 
     @cached_property
     def _known_errors(self) -> Floats:

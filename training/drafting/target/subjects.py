@@ -101,7 +101,7 @@ def _rank_subject(
         is_subject = is_person or has_same_label or is_similar
     else:
         signals = [*attributes, *([labels[:, 0]] if has_same_label else [])]
-        is_balanced = np.bincount(codes + 1)[1:].max() < _MAX_GROUP_FRACTION * len(codes)
+        is_balanced = int(np.bincount(codes + 1)[1:].max()) < _MAX_GROUP_FRACTION * len(codes)
         is_subject = is_balanced and (
             is_panel or any(_has_arbitrary_order(column, each) for each in signals)
         )

@@ -68,7 +68,7 @@ class Clusters:
         def count_above(score: float) -> Floats:
             z = np.minimum((score - means) / deviations, _MAX_DEVIATIONS)
             counts = sizes / (1 + np.exp(z * (1.6 + 0.07 * z * z)))  # nearly a normal tail
-            return np.where(z < _MAX_DEVIATIONS, counts, 0)
+            return np.asarray(np.where(z < _MAX_DEVIATIONS, counts, 0))
 
         order = np.argsort(-means)
         low = means[order[: sizes[order].cumsum().searchsorted(2 * count) + 1][-1]]

@@ -18,7 +18,7 @@ from tondo.features.offline.ingest import IngestReport, ingest
 from tondo.features.offline.join import Join, create_local_join, join_table, run_join
 from tondo.features.offline.joining.engine import JoinReport, count_join_rows, thread_runner
 from tondo.features.offline.joining.snapshots import snapshots_as_of
-from tondo.features.offline.joining.staged_join import Result, StageRunner, Work
+from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.shuffle.exchange import open_exchange
 from tondo.features.offline.training_set import staging_folder
 from tondo.features.reading.files import list_data_files
@@ -105,7 +105,7 @@ def join_in_small_tasks(
         return open_exchange(out).read_all()  # mapped into memory, so it outlasts the folder
 
 
-def _run_and_release_memory(
+def _run_and_release_memory[Work, Result](
     stage: str, task: Callable[[Work], Result], work: Sequence[Work]
 ) -> list[Result]:
     """A ``StageRunner`` that runs one task at a time in this process."""

@@ -12,7 +12,7 @@ from tondo.app.control.client import ActorControl, check_release
 from tondo.app.data.features import materialization_lock, prediction_writers
 from tondo.app.data.streams import current_node_id
 from tondo.app.errors import Conflict, Unavailable
-from tondo.app.governance.erasure.service.runtime import LOCK_TIMEOUT_S, ErasureRuntime, T, retry
+from tondo.app.governance.erasure.service.runtime import LOCK_TIMEOUT_S, ErasureRuntime, retry
 from tondo.app.installation.actor_calls import ActorCaller
 from tondo.app.installation.actor_names import (
     EVENT_WRITER_NAME,
@@ -84,13 +84,13 @@ class ClusterErasureRuntime(ErasureRuntime):
         for name in cache_actor_names(self._platform.settings.online.cache_actors):
             self._call(name, "clear")
 
-    def when_unlocked(self, action: Callable[[], T]) -> T:
+    def when_unlocked[T](self, action: Callable[[], T]) -> T:
         return retry(action, Conflict, LOCK_TIMEOUT_S)
 
-    def run_isolated(self, action: Callable[[], T]) -> T:
+    def run_isolated[T](self, action: Callable[[], T]) -> T:
         return self._run_on_nodes(action, [current_node_id()])[0]
 
-    def run_on_other_nodes(self, action: Callable[[], T]) -> list[T]:
+    def run_on_other_nodes[T](self, action: Callable[[], T]) -> list[T]:
         nodes = {node["NodeID"] for node in self._ray.nodes() if node["Alive"]}
         return self._run_on_nodes(action, nodes - {current_node_id()})
 
@@ -149,7 +149,7 @@ class ClusterErasureRuntime(ErasureRuntime):
             message = f"{name} failed: {type(cause or error).__name__}"
             raise Unavailable(message, "Run tondo status.") from error
 
-    def _run_on_nodes(self, action: Callable[[], T], nodes: Collection[str]) -> list[T]:
+    def _run_on_nodes[T](self, action: Callable[[], T], nodes: Collection[str]) -> list[T]:
         from tondo.actors.detached import node_affinity
 
         # The action is an argument, because Ray would keep a function, and the keys in it, forever.
@@ -158,5 +158,5 @@ class ClusterErasureRuntime(ErasureRuntime):
         return list(self._ray.get(calls))
 
 
-def _call_action(action: Callable[[], T]) -> T:
+def _call_action[T](action: Callable[[], T]) -> T:
     return action()

@@ -6,13 +6,12 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 
-T = TypeVar("T")
 LOCK_TIMEOUT_S = 600.0
 _POLL_INTERVAL_S = 0.25
 
@@ -39,15 +38,15 @@ class ErasureRuntime:
     def clear_caches(self) -> None:
         """Empties the cache actors."""
 
-    def when_unlocked(self, action: Callable[[], T]) -> T:
+    def when_unlocked[T](self, action: Callable[[], T]) -> T:
         """Runs an action that raises Conflict while another process holds its lock."""
         return action()
 
-    def run_isolated(self, action: Callable[[], T]) -> T:
+    def run_isolated[T](self, action: Callable[[], T]) -> T:
         """Runs an action that opens database files, which releases its process's locks on them."""
         return action()
 
-    def run_on_other_nodes(self, action: Callable[[], T]) -> list[T]:
+    def run_on_other_nodes[T](self, action: Callable[[], T]) -> list[T]:
         """Runs an action once on each other node."""
         return []
 

@@ -175,9 +175,8 @@ def _source_diff(platform: MetadataStores, change: _CodeChange) -> Iterator[str]
     old, new = (bundle.code if bundle else {} for bundle in bundles)
     names = {*old, *new}
     if change.new.kind == MODEL:  # its bundle also has modules that only its fields are made with
-        old_used, new_used = (
-            each.node["used"] if each else {} for each in (change.old, change.new)
-        )
+        old_used = change.old.node["used"] if change.old else {}
+        new_used = change.new.node["used"]
         names = {n for n in {*old_used, *new_used} if old_used.get(n) != new_used.get(n)}
         yield from format_definition_changes({CODE_FIELD: old_used}, {CODE_FIELD: new_used})
     for name in sorted(names):

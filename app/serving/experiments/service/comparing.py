@@ -180,7 +180,7 @@ def effect_timeline(
     for timestamp in np.unique(
         np.linspace(times.min(), times.max(), _TIMELINE_POINTS).astype(np.int64)
     ):
-        effect = _estimate_effect(pair.until(timestamp), spec.shadow)
+        effect = _estimate_effect(pair.until(int(timestamp)), spec.shadow)
         if effect is not None:
             low, high = effect.interval(mixture, significance_level)
             points.append((int(timestamp), effect.difference, low, high))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import orjson
 
@@ -17,7 +17,6 @@ from tondo.genai_gateway.errors import GatewayError, UpstreamFailed
 if TYPE_CHECKING:
     import httpx
 
-_T = TypeVar("_T")
 _TIMEOUT_S = 150.0
 _MAX_ATTEMPTS = 6
 _MAX_RETRY_DELAY_S = 60.0
@@ -65,7 +64,7 @@ class LlmClient:
         """Returns an embedding for each string. Raises the same errors as ``ask``."""
         return await self._post("embeddings", {"model": model, "input": texts}, _extract_embeddings)
 
-    async def _post(self, path: str, body: Mapping[str, Any], extract: Callable[[Any], _T]) -> _T:
+    async def _post[T](self, path: str, body: Mapping[str, Any], extract: Callable[[Any], T]) -> T:
         import httpx
 
         # Serialize values that JSON does not support, such as decimals, as strings.
@@ -111,7 +110,7 @@ def _extract_embeddings(response: Any) -> list[list[float]]:
     return [row["embedding"] for row in response["data"]]
 
 
-def _parse_response[T](response: httpx.Response, extract: Callable[[Any], _T]) -> _T:
+def _parse_response[T](response: httpx.Response, extract: Callable[[Any], T]) -> T:
     try:
         data = response.json()
         if response.status_code == 200:

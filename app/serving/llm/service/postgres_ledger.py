@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import cache
 from itertools import count
-from typing import Any, TypeVar
+from typing import Any
 
 from tondo.app.installation.postgres_connection import PostgresConnection
 from tondo.app.installation.postgres_shared import SharedSchema
@@ -34,7 +34,6 @@ INSERT INTO account VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT (account, unit, window
 SET settled = account.settled + excluded.carried - account.carried, carried = excluded.carried
 WHERE excluded.carried > account.carried
 """
-_Result = TypeVar("_Result")
 
 
 class PostgresLedger(ServerLedger):
@@ -62,8 +61,8 @@ class PostgresLedger(ServerLedger):
         await asyncio.wrap_future(self._thread.submit(self._schema.close))
         self._thread.shutdown()
 
-    async def _run(self, operation: Callable[[_Statements, int], _Result]) -> _Result:
-        def run_locked() -> _Result:
+    async def _run[Result](self, operation: Callable[[_Statements, int], Result]) -> Result:
+        def run_locked() -> Result:
             with self._schema.transaction() as db:
                 ((*_, now),) = db.execute(_LOCK_SQL)
                 return operation(_Statements(db), self._clock.now() if self._clock else now)

@@ -28,7 +28,7 @@ from tondo.features.system.shared_files import FileShare, SharedFiles, open_shar
 from tondo.training.caching.cache import StepCache
 from tondo.training.canvas import CanvasModel
 from tondo.training.progress import Progress
-from tondo.training.run import Result, RunPorts, RunWork
+from tondo.training.run import RunPorts, RunWork
 from tondo.training.run_inputs import RunInputs
 from tondo.training.trainers.port import FittedModel
 from tondo.training.trainers.shared_job import SharedJob
@@ -45,7 +45,7 @@ class WorkerExecutor:
     file: Path
     exchange: str
 
-    def __call__(
+    def __call__[Result](
         self, work: RunWork[Result], model: CanvasModel, inputs: RunInputs, ports: RunPorts
     ) -> Result:
         """Calls ``work`` on a worker, and copies the files that it writes to the run's folder."""

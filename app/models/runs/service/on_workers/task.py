@@ -34,7 +34,7 @@ from tondo.training.canvas import CanvasModel
 from tondo.training.gallery import MemoryGallery
 from tondo.training.package import load_package
 from tondo.training.progress import ProgressReporter
-from tondo.training.run import Result, RunPorts, RunWork
+from tondo.training.run import RunPorts, RunWork
 from tondo.training.run_inputs import RunInputs
 from tondo.training.trainers.port import FittedModel, LazyTrainer, Trainer, TrainingJob
 from tondo.training.trainers.shared_job import share_job
@@ -54,7 +54,9 @@ class StepsRequest:
     champion_spine: SharedFiles | None
 
 
-def run_request(work: RunWork[Result], request: StepsRequest, driver: DriverCalls) -> Result:
+def run_request[Result](
+    work: RunWork[Result], request: StepsRequest, driver: DriverCalls
+) -> Result:
     """Calls ``work``, and sends the files that it has written to the driver, even if it fails."""
     platform, model, file = platform_at(request.home), request.model, None
     with ExitStack() as stack:
