@@ -16,7 +16,6 @@ import orjson
 
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.data.streams.service.event_intake import EventIntake
 from tondo.app.installation.compose import Platform
 from tondo.app.times import format_time
@@ -27,6 +26,7 @@ from tondo.examples.bench.synthetic_payments import SEED, SOURCE, PaymentGenerat
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.system.clock import SystemClock
 from tondo.serving.prediction_logs.buffer import BufferedLog
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.spool import SpoolCommitter, SpoolSink
 
 RECORD_COUNT, BATCH_SIZE = 50_000, 100

@@ -26,7 +26,6 @@ from tests.unit.conftest import Exporter
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.cluster.lifecycle.service.replica import create_replica
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import open_platform
 from tondo.features.durations import HOUR
 from tondo.features.offline.iceberg import IcebergLake
@@ -35,6 +34,7 @@ from tondo.features.stream.snapshots import CheckpointSnapshots
 from tondo.features.system.storage import open_storage
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.spool import SpoolCommitter, SpoolSink
 from tondo.training.artifacts import LocalArtifacts
 

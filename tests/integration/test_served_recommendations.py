@@ -33,7 +33,6 @@ from tests.support.app.installation import assert_eventually
 from tests.support.app.live_labels import start_experiment
 from tests.support.asgi_client import replies
 from tondo.app.cluster.lifecycle.service.replica import create_replica
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.monitoring.quality.service.input_ledger import InputLedger
 from tondo.app.monitoring.quality.service.live_quality import EvaluationPeriod, read_prediction_logs
 from tondo.app.monitoring.quality.service.outcome_versions import log_outcomes
@@ -57,6 +56,7 @@ from tondo.serving.models.slots import ModelSlots
 from tondo.serving.monitoring.metrics import NullExporter, NullMetrics
 from tondo.serving.openapi import build_openapi_document
 from tondo.serving.prediction_logs.buffer import NullPredictionLog
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 from tondo.serving.predictor import Predictor
 from tondo.serving.web.access import OpenAccess

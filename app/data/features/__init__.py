@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     from .service.large_work import create_join, ingest_files, join_in_small_tasks, select_runner
     from .service.load_lock import project_ingest_lock
     from .service.load_remarks import skipped_column_warnings
-    from .service.log_sample import sample_log
     from .service.materializing import load_grid_copy, load_view, needs_grid_copy, view_lock
     from .service.online import (
         flush_to_lake,
@@ -53,7 +52,6 @@ if TYPE_CHECKING:
     from .service.online_records import read_online_records
     from .service.outage_snapshots import is_snapshot_due
     from .service.placement import placement_problems
-    from .service.prediction_table import LakePredictions, LazyPredictions, prediction_tables
     from .service.published_tables import ExternalCatalogSync
     from .service.repairs import Repair, find_repairs
     from .service.retrieval import cast_spine_file

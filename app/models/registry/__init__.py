@@ -18,7 +18,6 @@ if TYPE_CHECKING:
         write_bundle,
     )
     from .service.exported_code import export_code
-    from .service.package_plans import package_plans, served_views, stored_views
     from .service.rebuild import restore_code
     from .service.versions import model_record, move_alias
 else:

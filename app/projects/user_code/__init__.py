@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     )
     from .service.changes import applying_code, with_code_diffs, with_code_notes
     from .service.inspection import describe_code, verify_bundles
-    from .service.key_order import functions_read_in_order
     from .service.models import (
         check_model_code,
         is_stored_code,

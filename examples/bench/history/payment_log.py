@@ -18,7 +18,6 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.app.client.local import local_store
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.serving.replay.service.scoring import load_version
@@ -30,6 +29,7 @@ from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_
 from tondo.serving.inputs.plan import request_shape
 from tondo.serving.models.model import RespondingVersion
 from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.records import build_batch_origin
 
 FAMILY, DEPLOYMENT, SERVICE, TREES = "bank.fraud", "fraud", "risk", 100

@@ -10,7 +10,6 @@ import pyarrow as pa
 
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make, resource_from_definition
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.governance.erasure.service.proof import write_proof
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
@@ -31,6 +30,7 @@ from tondo.genai_gateway.money.ledger import BlockRequest, Meter
 from tondo.genai_gateway.money.sqlite import SqliteLedger
 from tondo.serving.monitoring import DriftReport, FeatureDrift
 from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.records import BatchOrigin
 
 

@@ -16,7 +16,6 @@ from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.resources import Resource, make, resource_from_definition
 from tondo.app.cli import run
 from tondo.app.data.features.service import statistics
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.definitions.library import resolve
@@ -25,6 +24,7 @@ from tondo.features.online.materialize import materialize
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.serving.models.model import RespondingVersion
 from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.spool import SpoolCommitter, SpoolSink
 from tondo.training.caching.cache import StepCache
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from tests.support.logged import logged
 from tests.support.training.learnable_flights import START
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features.online import Served
@@ -13,6 +12,7 @@ from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import request_shape
 from tondo.serving.models.model import RespondingVersion, ScoreResult
 from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.gallery import ModelVersion
 from tondo.training.package import Package

@@ -13,12 +13,12 @@ import pyarrow as pa
 from tests.unit.conftest import Exporter
 from tondo.app.client.local import local_store
 from tondo.app.cluster.lifecycle.service.replica import create_replica
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features.durations import DAY
 from tondo.features.testing import ManualClock
 from tondo.serving.models.desired import DesiredModel, DesiredState
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 
 START, FAMILY, CUSTOMERS = 19_723 * DAY, "shop.returns", 30

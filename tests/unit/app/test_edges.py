@@ -12,7 +12,6 @@ import pytest
 
 from tests.support.app.edges import up
 from tests.support.loopback import answering
-from tondo.app.data.features.service.prediction_table import LakePredictions, prediction_tables
 from tondo.app.errors import AppError, BadInput, NotFound, Unavailable
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.http import post_to_service
@@ -20,6 +19,7 @@ from tondo.app.installation.jobs.ray_jobs import _error_from_log
 from tondo.app.models.runs.service.request import new_run_id
 from tondo.app.projects.apply.service.training_settings import parse_training_settings
 from tondo.features.offline.memory import MemoryLake
+from tondo.serving.prediction_logs.lake_tables import LakePredictions, prediction_tables
 
 TABLE = "lake.predictions_shop_fraud"
 

@@ -13,7 +13,6 @@ import pytest
 
 from tests.support.training.learnable_flights import START, flights_plan
 from tests.unit.conftest import BODY
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.features.errors import BadInput
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online import Served
@@ -22,6 +21,7 @@ from tondo.serving.inputs.degradation import NO_DEGRADATION, compute_degradation
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.model import ScoreResult
 from tondo.serving.prediction_logs.buffer import BufferedLog, LogCounts, table_name
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.package.answer import Answer
 from tondo.training.package.own_code.process import CodeFailed

@@ -22,7 +22,6 @@ from tondo.app.cluster.backup.service.copying import (
     read_backup_manifest,
     read_digests,
 )
-from tondo.app.data.features import LakePredictions
 from tondo.app.errors import Conflict, DamagedData, Unavailable
 from tondo.app.installation.audit_log.entries import UNSUCCESSFUL_OUTCOMES
 from tondo.app.installation.audit_log.record import (
@@ -41,6 +40,7 @@ from tondo.features.errors import TondoError
 from tondo.features.offline.tables.lake_location import CATALOG_FILE
 from tondo.features.system.keyring import Keyring
 from tondo.features.system.progress import ProgressCallback
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 from tondo.training.gallery.port import Audit
 

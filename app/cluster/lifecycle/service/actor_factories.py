@@ -14,8 +14,8 @@ from tondo.features.system.fast_imports import fast_imports
 from tondo.serving.logs import log_as_json
 
 if TYPE_CHECKING:
-    from tondo.app.data.features import LazyPredictions
     from tondo.features.online.store import OnlineReads
+    from tondo.serving.prediction_logs.lake_tables import LazyPredictions
 
 
 def open_predictions(home: str) -> LazyPredictions:
@@ -25,9 +25,9 @@ def open_predictions(home: str) -> LazyPredictions:
     """
     log_as_json(logging.getLogger("tondo"))
     with fast_imports():
-        from tondo.app.data.features import LazyPredictions
         from tondo.app.installation.compose import platform_at
         from tondo.app.installation.other_nodes import HomeFollower, run_periodically
+        from tondo.serving.prediction_logs.lake_tables import LazyPredictions
 
     platform = platform_at(Path(home))
     if platform.home.copied.exists():

@@ -14,14 +14,11 @@ import orjson
 
 from tondo.app.data.features.results.loading import IngestResult
 from tondo.app.data.features.service.large_work import ingest_files
-from tondo.app.data.features.service.load_checks import Load, check_load
 from tondo.app.data.features.service.load_lock import project_ingest_lock, table_ingest_lock
 from tondo.app.data.features.service.load_remarks import with_omissions
-from tondo.app.data.features.service.load_repeats import LoadRequest
 from tondo.app.data.features.service.online import land_stream, outdated_views, views_to_materialize
 from tondo.app.data.features.service.shared_tables import other_column_readers
 from tondo.app.data.features.service.stream_ingest import ingest_stream
-from tondo.app.data.features.service.syncing import plan_sync
 from tondo.app.data.features.service.view_freshness import publish_load
 from tondo.app.errors import BadInput
 from tondo.app.governance.quotas import StorageQuota
@@ -41,6 +38,8 @@ from tondo.features.findings.reporting import stop_on_errors
 from tondo.features.findings.results import read_findings, with_findings
 from tondo.features.language.expressions import fits_int64
 from tondo.features.language.values import validate_value
+from tondo.features.offline.checks.load_repeats import LoadRequest
+from tondo.features.offline.checks.staged_load import Load, check_load
 from tondo.features.offline.ingest import (
     ALL_TIME,
     IngestReport,
@@ -52,6 +51,7 @@ from tondo.features.offline.ingest import (
     replace_range,
 )
 from tondo.features.offline.lake import source_table_spec
+from tondo.features.offline.syncing import plan_sync
 from tondo.features.offline.tables.lake_events import with_table_schema
 from tondo.features.reading.format import Format
 from tondo.features.system.clock import Clock

@@ -11,7 +11,6 @@ from tondo.app.data.features.service.hybrid_sources import (
     expire_streamed_events,
     find_hybrid_source,
 )
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.data.features.service.row_retention import RowRetention
 from tondo.app.errors import Conflict, TondoError
 from tondo.app.governance.quotas import quota_pinned_snapshots
@@ -35,6 +34,7 @@ from tondo.features.offline.tables.maintenance import (
 from tondo.features.offline.training_set import RECORD_FILE, load_training_set
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import declared_table
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 
 _EXCHANGE_RETENTION = 7 * DAY

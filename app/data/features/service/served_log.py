@@ -11,11 +11,10 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.data.features.service.log_sample import sample_log
-from tondo.app.data.features.service.prediction_table import prediction_tables
 from tondo.app.errors import NotFound
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import Condition, Lake
+from tondo.features.offline.log_sample import sample_log
 from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.offline.tables.maintenance import MaintainedLake
 from tondo.features.online import NOWHERE, Position
@@ -24,6 +23,7 @@ from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.features.values.dtypes import to_arrow
 from tondo.serving.arms.split import SHADOW
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, table_name
+from tondo.serving.prediction_logs.lake_tables import prediction_tables
 from tondo.serving.prediction_logs.records import feature_columns
 from tondo.training.artifacts import ArtifactStore
 from tondo.training.gallery import Gallery

@@ -15,7 +15,6 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.catalog.inventory import KeyColumns
-from tondo.app.data.features import LakePredictions
 from tondo.app.errors import BadInput
 from tondo.app.governance.erasure.service.scope import ErasureScope, entity_views
 from tondo.app.governance.erasure.service.stored_keys import scan_keys
@@ -29,6 +28,7 @@ from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.online.scanning import ScannableStore
 from tondo.features.values.keys import decode_key
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 
 Rows = Iterable[Mapping[str, Any]]

@@ -20,7 +20,6 @@ import pyarrow.compute as pc
 
 from tondo.app.catalog.key_lineage import KeyVerdict
 from tondo.app.cluster.backup import StandbyReplicator, is_standby_enabled
-from tondo.app.data.features import LakePredictions
 from tondo.app.data.streams import checkpoint_folder
 from tondo.app.errors import Conflict
 from tondo.app.governance.erasure.policy.pattern_search import PatternSet
@@ -61,6 +60,7 @@ from tondo.features.stream.snapshots import CheckpointSnapshots, is_snapshot_fil
 from tondo.features.stream.tail_ids import remove_id_indexes
 from tondo.features.system.scratch_folder import remove_abandoned_folders
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.spool import SpoolCommitter, is_abandoned
 
 KeyLookup = Callable[[str], frozenset[bytes]]

@@ -49,7 +49,6 @@ from tondo.app.models.registry.service.batch_features import (
     batch_deadline,
     frozen_view_warnings,
 )
-from tondo.app.models.registry.service.batch_forecasts import MADE_AT_COLUMN, write_forecast_rows
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.side_tables import locate_plan
 from tondo.features.findings import Finding
@@ -85,6 +84,7 @@ from tondo.training.definition.metric_names import DEFAULT_TOP_K
 from tondo.training.gallery import ModelVersion, check_not_pruned
 from tondo.training.package import Package, load_package
 from tondo.training.package.answer import PREDICTION
+from tondo.training.rows.batch_forecasts import MADE_AT_COLUMN, write_forecast_rows
 
 if TYPE_CHECKING:
     from tondo.app.models.registry.service.active_entities import ActiveEntities

@@ -25,7 +25,6 @@ from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.registry.results import ExportedView
 from tondo.app.models.registry.service.bundle import ServedAs
 from tondo.app.models.registry.service.export_freshness import load_missing_grid_copies
-from tondo.app.models.registry.service.package_plans import package_plans, stored_views
 from tondo.app.operations.permissions import mask_not_found
 from tondo.app.operations.project_lookup import projects_by_family
 from tondo.app.times import format_time
@@ -44,6 +43,7 @@ from tondo.features.values.keys import key_bytes
 from tondo.serving.inputs.policy import ServingPolicy, index_by_model
 from tondo.training.gallery import ModelVersion
 from tondo.training.package.candidates.stored import usable_header
+from tondo.training.package.plans import package_plans, stored_views
 
 
 @dataclass(frozen=True, slots=True)

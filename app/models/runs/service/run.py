@@ -37,7 +37,6 @@ from tondo.app.models.runs.service import run_folder, run_result
 from tondo.app.models.runs.service.candidates import read_pairs
 from tondo.app.models.runs.service.cluster_fit import check_schedulable
 from tondo.app.models.runs.service.compute_usage import USAGE_FILE, Usage, track_usage
-from tondo.app.models.runs.service.constant_remarks import model_constant_remarks
 from tondo.app.models.runs.service.costs import run_costs
 from tondo.app.models.runs.service.evidence import build_check, run_objections, seen_rows_of
 from tondo.app.models.runs.service.isolated_steps import IsolatedStepRunner
@@ -47,10 +46,6 @@ from tondo.app.models.runs.service.rows import RowSource
 from tondo.app.models.runs.service.run_rights import check_run_rights
 from tondo.app.models.runs.service.run_sharing import run_exchange
 from tondo.app.models.runs.service.runs import record_run
-from tondo.app.models.runs.service.signature_columns import (
-    with_signature_check,
-    with_signature_order,
-)
 from tondo.app.models.runs.service.trainers import (
     check_local_gpu,
     create_baseline_trainer,
@@ -82,7 +77,12 @@ from tondo.training.caching.keys import Project
 from tondo.training.candidates.queries import query_inputs, query_model
 from tondo.training.candidates.run_candidates import RunCandidates
 from tondo.training.canvas import STEPS, CanvasModel
+from tondo.training.checks.constant_remarks import model_constant_remarks
 from tondo.training.checks.narrowed_rows import narrowed_row_remarks
+from tondo.training.checks.signature_columns import (
+    with_signature_check,
+    with_signature_order,
+)
 from tondo.training.definition.gpus import check_gpu_requests
 from tondo.training.definition.parameters import check_parameters
 from tondo.training.definition.spine_checks import spine_warnings

@@ -8,12 +8,13 @@ from typing import Any
 import orjson
 import pyarrow as pa
 
-from tondo.app.data.features import NON_SHADOW_FILTER, prediction_tables, request_ids
+from tondo.app.data.features import NON_SHADOW_FILTER, request_ids
 from tondo.app.monitoring.quality.results.served import LoggedPrediction
 from tondo.app.times import format_time
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.tables.maintenance import ColumnSpan, MaintainedLake
 from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.lake_tables import prediction_tables
 from tondo.training.package.answer import PREDICTION
 
 _LOG_COLUMNS = [

@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.data.features import load_version_package, prediction_tables
+from tondo.app.data.features import load_version_package
 from tondo.app.errors import NotFound
 from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.installation.stores.metadata import MetadataStores
@@ -42,6 +42,7 @@ from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.lake_tables import prediction_tables
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import label_values
 from tondo.training.package.answer import PREDICTION, PROBABILITY, SCALAR_KINDS, Answer

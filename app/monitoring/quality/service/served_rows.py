@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tondo.app.data.features import NON_SHADOW_FILTER, prediction_tables, sample_log, spine_from_log
+from tondo.app.data.features import NON_SHADOW_FILTER, spine_from_log
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.stores.installation import Installation
 from tondo.app.monitoring.quality.service.input_ledger import InputHistograms, InputLedger
 from tondo.features.durations import MINUTE
 from tondo.features.offline.lake import Condition
+from tondo.features.offline.log_sample import sample_log
 from tondo.features.offline.shuffle.row_sample import RowSample
 from tondo.features.offline.tables.maintenance import MaintainedLake
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.lake_tables import prediction_tables
 from tondo.training.package import Package
 
 

@@ -23,7 +23,7 @@ from tondo.app.catalog.definitions import extract_definitions
 from tondo.app.catalog.resources import Resource
 from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.projects.apply.service.permissions import check_source_readable
-from tondo.app.projects.user_code import functions_read_in_order
+from tondo.features.definitions.key_order import functions_read_in_order
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.user_code import functions_in

@@ -20,8 +20,6 @@ from tondo.app.models.registry import (
     ServedAs,
     check_digest,
     open_bundle,
-    package_plans,
-    stored_views,
 )
 from tondo.features.online.copying.store import FeatureCopy
 from tondo.features.online.freshness import Freshness
@@ -31,6 +29,7 @@ from tondo.features.user_code.locations import register_store
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.models.slots import with_memory_estimate
+from tondo.training.package.plans import package_plans, stored_views
 from tondo.training.package.runtimes import FILES
 
 

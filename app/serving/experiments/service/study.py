@@ -12,7 +12,7 @@ import numpy.typing as npt
 from tondo.app.catalog.experiment_status import ExperimentState, current_experiment_state
 from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import LOG_METRICS, ExperimentSpec, MetricSpec
-from tondo.app.data.features import check_derived_table, check_table_is_whole, prediction_tables
+from tondo.app.data.features import check_derived_table, check_table_is_whole
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.installation.stores.metadata import MetadataStores
@@ -30,6 +30,7 @@ from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import Condition, Lake
 from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.lake_tables import prediction_tables
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.metrics import is_higher_better
 from tondo.training.package import load_package

@@ -14,7 +14,6 @@ from tondo.app.catalog.data_rights import DataRights
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.follower_registry import FollowerRegistry
 from tondo.app.installation.freshness_file import FreshnessFollower
-from tondo.app.models.registry import served_views
 from tondo.app.serving.followers.results import FollowedView
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import SECOND
@@ -26,6 +25,7 @@ from tondo.serving.arms.split import strip_arm_suffix
 from tondo.serving.models.desired import DesiredState, load_state, with_dependencies
 from tondo.training.package.manifest import parse_manifest
 from tondo.training.package.package import MANIFEST_FILE, read_json
+from tondo.training.package.plans import served_views
 
 _PROBE_TTL = SECOND // 5
 _MAX_PACKAGES = 16_384

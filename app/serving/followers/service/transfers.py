@@ -13,7 +13,6 @@ import msgpack
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.data.features import LakePredictions
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.governance.erasure import ErasedRows
 from tondo.app.installation.audit_log.reads import record_reads
@@ -32,6 +31,7 @@ from tondo.features.online.copying.changes import CopyState, Frame, view_changes
 from tondo.features.stream.changed_keys import keys_with_events
 from tondo.serving.errors import Forbidden
 from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.tables import read_batch
 from tondo.serving.reads import DataRead
 from tondo.serving.refusals import RejectedRequest

@@ -11,7 +11,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.data.features import flush_to_lake, land_stream, prediction_tables
+from tondo.app.data.features import flush_to_lake, land_stream
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.serving.replay.results import ReplayedVersion
@@ -28,6 +28,7 @@ from tondo.app.serving.replay.service.traffic import FALLBACK_LEVEL, Traffic
 from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.lake_tables import prediction_tables
 from tondo.training.package import Package
 
 

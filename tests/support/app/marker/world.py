@@ -20,13 +20,13 @@ from tondo.app.client.local import local_store
 from tondo.app.client.store import Store
 from tondo.app.cluster.lifecycle.service.loop.plane import _resolve_plans
 from tondo.app.cluster.lifecycle.service.replica import create_replica
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.monitoring.quality.service.monitor_checks import check_monitor
 from tondo.features.durations import DAY, HOUR
 from tondo.features.system.progress import ignore_progress
 from tondo.serving.models.desired import DesiredModel, DesiredState, save_state
 from tondo.serving.monitoring.metrics import NullExporter
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 
 TEXT, NUMBER = "zqmarker", 7_391_846

@@ -25,13 +25,13 @@ from tests.support.loopback import on_port
 from tests.unit.conftest import DEPLOYMENT, PROJECT, times
 from tondo.app.api.application import build_app
 from tondo.app.installation.compose import open_platform
-from tondo.app.projects.apply.service.loading.lost_units import lost_unit_warnings
 from tondo.app.projects.apply.service.loading.paths import load_paths
-from tondo.app.projects.apply.service.loading.repeated_keys import repeated_key_warnings
 from tondo.app.projects.apply.service.loading.unused_statements import unused_statement_warnings
 from tondo.app.projects.apply.service.training_settings import parse_training_settings
 from tondo.features import BadInput, days
 from tondo.features.definitions.mistakes.features import feature_problems
+from tondo.features.definitions.mistakes.lost_units import lost_unit_warnings
+from tondo.features.definitions.mistakes.repeated_keys import repeated_key_warnings
 from tondo.training.gallery import ModelVersion
 
 RULE = "\n  given: shop.fraud\n  when: version\n  only_if:\n  dry_run:\n  alias: best"

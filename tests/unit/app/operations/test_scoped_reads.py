@@ -26,7 +26,6 @@ from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.kinds import KINDS
 from tondo.app.catalog.resources import make
 from tondo.app.data.features.operations import joins as join_operations
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.installation.audit_log.record import record_change
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
@@ -43,6 +42,7 @@ from tondo.genai_gateway.records.audit import AuditFile
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.models.model import RespondingVersion
 from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 
 SHOP, GARDEN = "viewer-shop", "viewer-garden"
 

@@ -21,7 +21,6 @@ from tondo.app.projects.apply.service.loading import dropped, model_checks, unap
 from tondo.app.projects.apply.service.loading.execution import locate_errors, run_file
 from tondo.app.projects.apply.service.loading.field_warnings import field_warnings
 from tondo.app.projects.apply.service.loading.label_sources import label_source_columns
-from tondo.app.projects.apply.service.loading.lost_units import lost_unit_warnings
 from tondo.app.projects.apply.service.loading.model_names import check_model_names
 from tondo.app.projects.apply.service.loading.source_lines import (
     YAML_SUFFIXES,
@@ -37,6 +36,7 @@ from tondo.app.projects.apply.service.loading.unapplied import (
 )
 from tondo.features.definitions.creations import Creation
 from tondo.features.definitions.library import Library
+from tondo.features.definitions.mistakes.lost_units import lost_unit_warnings
 from tondo.features.definitions.mistakes.units import bare_number_warnings
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import FeatureService, FeatureView, RequestView

@@ -19,9 +19,9 @@ from pathlib import Path
 from tondo.app.catalog.resources import DEFINITIONS
 from tondo.app.catalog.yaml_locations import read_documents
 from tondo.app.errors import BadInput
-from tondo.app.projects.apply.service.loading.repeated_keys import repeated_key_warnings
 from tondo.app.projects.apply.service.loading.source_lines import YAML_SUFFIXES
 from tondo.app.projects.apply.service.loading.unused_statements import unused_statement_warnings
+from tondo.features.definitions.mistakes.repeated_keys import repeated_key_warnings
 from tondo.features.findings import Finding
 from tondo.features.system.project_folders import DEFINITIONS_FILE, is_project
 from tondo.features.values.naming import short_name

@@ -9,13 +9,14 @@ from pathlib import Path
 
 from tondo.app.errors import DamagedData, NotFound
 from tondo.app.installation.home import Home
-from tondo.app.models.registry import CODE_FOLDER, check_digest, open_bundle, served_views
+from tondo.app.models.registry import CODE_FOLDER, check_digest, open_bundle
 from tondo.app.serving.edge.service.following.connection import PlatformConnection
 from tondo.app.serving.followers import CheckSigner
 from tondo.features.user_code.store import CodeStore
 from tondo.training.artifacts import LocalArtifacts, delete_path
 from tondo.training.package.manifest import parse_manifest
 from tondo.training.package.package import MANIFEST_FILE, read_json
+from tondo.training.package.plans import served_views
 
 
 class PackageCache:

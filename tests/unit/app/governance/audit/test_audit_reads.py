@@ -16,15 +16,15 @@ from tondo.app.api.console import observation_pages, pages
 from tondo.app.api.console.rendering import CONSOLE_PATH
 from tondo.app.api.registry import all_operations
 from tondo.app.client.local import local_store
-from tondo.app.data.features.service.log_sample import sample_log
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.governance.audit.service.checkpoints import checkpoint_audit_logs
 from tondo.app.governance.audit.service.log import changes_since, list_reads, verify_logs
 from tondo.app.installation.audit_log import reads
 from tondo.app.installation.compose import open_platform
 from tondo.app.monitoring.quality.service.served_check import get_prediction_record
 from tondo.features.durations import DAY, HOUR, MINUTE
+from tondo.features.offline.log_sample import sample_log
 from tondo.features.testing import ManualClock
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.spool import SpoolCommitter, SpoolSink
 from tondo.serving.reads import DataRead
 

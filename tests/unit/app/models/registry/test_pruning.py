@@ -17,7 +17,6 @@ from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Status, make
 from tondo.app.catalog.run_phases import RUNNING
 from tondo.app.catalog.run_status import build_run_status, save_run
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.models.registry.service.pruning import plan_pruning, prune
 from tondo.app.models.runs.service.run_folder import hold_run_lock
@@ -25,6 +24,7 @@ from tondo.features.durations import DAY
 from tondo.features.testing import ManualClock
 from tondo.serving.models.model import RespondingVersion
 from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.training.gallery import Lineage, ModelVersion, SqlGallery
 
 FAMILY, OTHER = "shop.fraud", "shop.returned"

@@ -18,7 +18,6 @@ from tests.unit.conftest import Exporter, times
 from tondo.app.catalog.deployment_status import ValidationVerdict, VersionCandidate
 from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.data.features.service.online import materialize
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.models.registry.service.batch_predictions import predict_rows
@@ -43,6 +42,7 @@ from tondo.features.errors import BadInput, DamagedData
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.testing import ManualClock
 from tondo.serving.models.desired import DesiredModel, DesiredState
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 from tondo.training import steps
 from tondo.training.canvas import CanvasModel, Spine, TimeSplit

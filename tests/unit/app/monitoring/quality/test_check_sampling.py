@@ -13,9 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.unit.conftest import create_table, times
-from tondo.app.data.features.service import log_sample
 from tondo.app.monitoring.quality.service import quality_sample
 from tondo.app.monitoring.quality.service.quality_sample import count_strata, sample_strata
+from tondo.features.offline import log_sample
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.shuffle import row_sample, spill

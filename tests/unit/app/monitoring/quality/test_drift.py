@@ -19,7 +19,6 @@ from tondo.app.control.client import control
 from tondo.app.control.service import build_apply_arguments
 from tondo.app.data.features.service import large_work
 from tondo.app.data.features.service.online import materialize
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
@@ -69,6 +68,7 @@ from tondo.serving.models.model import RespondingVersion, ScoreResult
 from tondo.serving.monitoring import DriftReport, FeatureDrift
 from tondo.serving.monitoring.input_counts import SCORE_COLUMN, select_monitored_columns
 from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.package import Package, load_package
 

@@ -18,7 +18,6 @@ from tests.unit.conftest import create_table, times
 from tondo.app.catalog.deployment_status import (
     CANARY,
 )
-from tondo.app.data.features.service.prediction_table import LakePredictions, prediction_tables
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
@@ -27,6 +26,7 @@ from tondo.app.monitoring.quality.service.live_quality import EvaluationPeriod, 
 from tondo.app.serving.deployments.service.rollouts import check_outcomes
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.testing import ManualClock
+from tondo.serving.prediction_logs.lake_tables import LakePredictions, prediction_tables
 from tondo.training.gallery import Metric, ModelVersion
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.scoring import scores

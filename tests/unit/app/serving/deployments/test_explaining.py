@@ -13,13 +13,13 @@ from tests.support.app.explaining import FAMILY, ROWS, TABLE, served
 from tests.support.logged import logged
 from tests.support.training.learnable_flights import START, flights_frame
 from tests.support.training.learnt import learnt
-from tondo.app.data.features.service.prediction_table import LakePredictions
 from tondo.app.errors import NotFound
 from tondo.app.serving.deployments.service.explaining import explain
 from tondo.features.online import Served
 from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import request_shape
 from tondo.serving.models.model import RespondingVersion, ScoreResult
+from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.rows.spine import LABEL
 from tondo.training.trainers.lightgbm import LightGBMTrainer

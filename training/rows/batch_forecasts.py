@@ -7,9 +7,9 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.errors import BadInput
 from tondo.features.definitions.horizon import HORIZON_FIELD, Horizon
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.errors import BadInput
 from tondo.features.offline.joining.spine import spine_parts
 from tondo.features.offline.outputs import write_tables
 from tondo.training.rows.forecast_rows import with_forecast_times

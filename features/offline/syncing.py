@@ -12,8 +12,8 @@ from typing import Literal
 
 import pyarrow as pa
 
-from tondo.app.errors import Conflict
 from tondo.features.definitions.sources import Source
+from tondo.features.errors import Conflict
 from tondo.features.findings import Finding
 from tondo.features.offline.ingest import RowValidator, compute_load_digest
 from tondo.features.offline.lake import Lake

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from tondo.app.errors import BadInput
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset

@@ -9,7 +9,6 @@ from functools import cached_property
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.data.features.service.load_repeats import LoadRequest, RepeatCheck
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
@@ -18,6 +17,7 @@ from tondo.features.findings.finding import run_checks
 from tondo.features.offline.checks.column_history import missing_id_remarks
 from tondo.features.offline.checks.column_periods import load_period_remarks
 from tondo.features.offline.checks.empty_facts import stale_value_remarks
+from tondo.features.offline.checks.load_repeats import LoadRequest, RepeatCheck
 from tondo.features.offline.checks.load_review import added_rows_reader, review_loaded_rows
 from tondo.features.offline.checks.stored_review import before_image_remarks
 from tondo.features.offline.checks.text_constants import rule_constant_remarks

@@ -10,7 +10,6 @@ from functools import cached_property, partial
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.times import format_time
 from tondo.features.findings import Finding
 from tondo.features.findings.reporting import finding_rules
 from tondo.features.offline.ingest import (
@@ -35,6 +34,7 @@ from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
 from tondo.features.values.number_text import format_row_count
+from tondo.features.values.timestamps import format_timestamp
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,4 +211,4 @@ class RepeatCheck:
 
 
 def _format_range(span: TimeRange) -> str:
-    return "all" if span == ALL_TIME else "/".join(map(format_time, span))
+    return "all" if span == ALL_TIME else "/".join(map(format_timestamp, span))

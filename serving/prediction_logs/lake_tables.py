@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.errors import NotFound
+from tondo.features.errors import NotFound
 from tondo.features.offline.lake import Condition, Lake, TableSpec
 from tondo.serving.prediction_logs.buffer import base_table_name
 from tondo.serving.prediction_logs.records import feature_columns, without_caller
