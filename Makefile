@@ -15,8 +15,10 @@ SUITES := $(BIN)/python -m tests.suites
 
 RESUME_FLAG := $(if $(filter 1 yes true,$(RESUME)),--resume)
 
-# Compilers and libraries for GPUs that XGBoost and PyTorch load only to use one.
-FOR_GPUS := triton nvidia-nccl-cu12 nvidia-cusolver
+# Compilers and libraries for GPUs that PyTorch loads only to use one.
+FOR_GPUS := triton nvidia-cusolver
+# XGBoost needs this only to join several GPUs, but PyTorch always loads it.
+NCCL := nvidia-nccl-cu13
 
 # Some machines forbid compiled modules; then each of a cluster's processes would compile Ray anew.
 export PYTHONDONTWRITEBYTECODE :=
@@ -134,7 +136,7 @@ sbom: setup ## list the locked dependencies in dist/tondo.cdx.json, as CycloneDX
 # By default, it lacks the large library by which XGBoost joins several GPUs.
 env: setup ## make an environment at ENV with the packages INSTALL, as a user has it
 	@test -d $(ENV) || $(BIN)/uv venv --quiet --python $(or $(ENV_PYTHON),$(BIN)/python) $(ENV)
-	@printf '%s\n' $(or $(EXCLUDED),nvidia-nccl-cu12 nvidia-nccl-cu13) > $(ENV)/excluded.txt
+	@printf '%s\n' $(or $(EXCLUDED),$(NCCL)) > $(ENV)/excluded.txt
 	@$(PIP_SETTINGS); $(BIN)/uv pip install --quiet --python $(ENV)/bin/python --exact \
 		--excludes $(ENV)/excluded.txt 'pip>=25' $(INSTALL)
 
@@ -146,7 +148,7 @@ lock: setup ## lock the newest versions that pyproject.toml allows
 		--no-emit-index-url --no-header --python-version 3.14 --upgrade pyproject.toml \
 		$(addprefix --no-emit-package ,$(FOR_GPUS))"; \
 		$$compile --extra dev -o requirements-dev.lock && \
-		$$compile --no-annotate --constraint requirements-dev.lock -o requirements.lock
+		$$compile --no-annotate --no-emit-package $(NCCL) --constraint requirements-dev.lock -o requirements.lock
 
 clean: ## remove caches and builds, but not .venv or the state in .tondo
 	rm -rf .types .test-results build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis .import_linter_cache

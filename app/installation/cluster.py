@@ -17,7 +17,7 @@ from typing import Any
 import orjson
 import psutil
 
-from tondo.app.errors import DamagedData, Unavailable
+from tondo.app.errors import Conflict, DamagedData, Unavailable
 from tondo.app.installation import entry_point
 from tondo.features.system.files import write_private_file
 from tondo.features.system.ray_internals import (
@@ -30,6 +30,8 @@ from tondo.features.system.ray_internals import (
 
 NAMESPACE = "tondo"
 JOB_NICENESS_VARIABLE = "_TONDO_JOB_NICENESS"
+_VERSION_MISMATCH = "Version mismatch"
+"""The text in Ray's error when the cluster runs a different Ray or Python version."""
 _CONNECT_LOCK = threading.Lock()
 LOOPBACK_ONLY_ENV = {
     # Without this, Ray uses the machine's external address even if given 127.0.0.1, and listens on
@@ -131,9 +133,20 @@ def is_same_process(pid: int, started_at: float) -> bool:
 
 
 def connect(cluster: Cluster, *, log_to_driver: bool = False) -> Any:
-    """Connects to the cluster if not already connected, and returns the ``ray`` module."""
-    with _CONNECT_LOCK:  # ray.init is not thread-safe
-        return _connect(cluster, log_to_driver)
+    """Connects to the cluster if not already connected, and returns the ``ray`` module.
+
+    Raises Conflict if the cluster runs another version of Ray or Python.
+    """
+    try:
+        with _CONNECT_LOCK:  # ray.init is not thread-safe
+            return _connect(cluster, log_to_driver)
+    except RuntimeError as error:
+        if _VERSION_MISMATCH not in str(error):
+            raise
+        raise Conflict(
+            "this release needs a different version of Ray or Python than the running platform",
+            "Run tondo down, then tondo up.",
+        ) from error
 
 
 def _connect(cluster: Cluster, log_to_driver: bool) -> Any:

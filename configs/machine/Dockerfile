@@ -1,8 +1,8 @@
 # Tondo's image, for one machine and for Kubernetes. Build it in a folder with Tondo's wheel and
 # constraints.txt, which `make dist` writes.
 
-# Any image based on Debian.
-ARG BASE=debian:bookworm-slim
+# Any image based on Debian whose python3 is 3.14.
+ARG BASE=python:3.14-slim
 # The server for hosted language models: none, llama.cpp or vllm.
 ARG MODEL_SERVER=none
 ARG MICROMAMBA=mambaorg/micromamba:2
@@ -10,7 +10,6 @@ ARG MICROMAMBA=mambaorg/micromamba:2
 FROM ${BASE} AS with-none
 RUN apt-get update -qq \
     && apt-get install -y -qq --no-install-recommends ca-certificates libgomp1 \
-        $(python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv) \
     && rm -rf /var/lib/apt/lists/*
 
 FROM ${MICROMAMBA} AS conda
@@ -24,7 +23,7 @@ RUN ln -s /opt/llama.cpp/bin/llama-server /usr/local/bin/
 # vLLM needs its own versions of PyTorch and other packages, and compiles kernels when it starts.
 FROM with-none AS with-vllm
 RUN apt-get update -qq \
-    && apt-get install -y -qq --no-install-recommends g++ python3-dev \
+    && apt-get install -y -qq --no-install-recommends g++ \
     && rm -rf /var/lib/apt/lists/* \
     && python3 -m venv /opt/vllm \
     && /opt/vllm/bin/pip install --no-cache-dir 'vllm==0.33.*' \

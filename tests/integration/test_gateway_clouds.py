@@ -383,7 +383,8 @@ def google_issuer(pair: rsa.RSAPrivateKey) -> Answering:
     async def issue(received: Received, wire: Wire) -> None:
         form = parse_qs(received.body.decode())
         assert form["grant_type"] == ["urn:ietf:params:oauth:grant-type:jwt-bearer"]
-        claims = jwt.decode(form["assertion"][0], pair.public_key(), ["RS256"], audience=GOOGLE)
+        key = jwt.Key.load(pair.public_key(), "RS256")
+        claims = jwt.decode(form["assertion"][0], key, ["RS256"], audience=GOOGLE)
         assert claims["iss"] == "gateway@p.iam.gserviceaccount.com"
         assert claims["scope"] == "https://www.googleapis.com/auth/cloud-platform"
         await wire.whole({"access_token": "google", "expires_in": 3_600, "token_type": "Bearer"})

@@ -331,6 +331,7 @@ def test_async_clients_stream_side_by_side(
 
 @pytest.mark.parametrize("stream", [False, True])
 @pytest.mark.parametrize("model", MODELS)
+@pytest.mark.filterwarnings("ignore:deprecated:DeprecationWarning")
 def test_old_completions(openai_client: openai.OpenAI, model: str, stream: bool) -> None:
     """The surface of 2020 still works, before servers that only know conversations."""
     got: Any = openai_client.completions.create(

@@ -41,6 +41,8 @@ def test_the_image_has_the_locked_versions_and_runs_without_root(dist: Path, tmp
     buildah("copy", base, os.path.realpath(ssl.get_default_verify_paths().cafile), TRUSTED)
     names = ("SSL_CERT_FILE", "PIP_CERT", "MAMBA_SSL_VERIFY")
     buildah("config", *(f"--env={name}={TRUSTED}" for name in names), base)
+    python = "micromamba create -qy -p /opt/python -c conda-forge python=3.14"
+    buildah("run", base, "--", "sh", "-c", f"{python} && ln -s /opt/python/bin/python3 /usr/bin/")
     buildah("commit", "--rm", base, "localhost/base")
 
     options = ["BASE=localhost/base", "MICROMAMBA=localhost/base"]
@@ -64,7 +66,7 @@ def test_the_image_has_the_locked_versions_and_runs_without_root(dist: Path, tmp
     packages = json.loads(run("pip list --disable-pip-version-check --format=json"))
     installed = {(canonicalize_name(each["name"]), each["version"]) for each in packages}
     unlocked = {name for name, _ in installed - locked}
-    assert unlocked <= {"tondo", "pip", "setuptools", "uv", "nvidia-nccl-cu12"}
+    assert unlocked <= {"tondo", "pip", "setuptools", "uv"}
 
     # The wheel has the chart, the Dockerfile and the lock.
     stores = "TONDO_ONLINE_STORE=redis TONDO_ONLINE_REDIS_URL=redis://redis"

@@ -216,7 +216,8 @@ def _java(options: list[str], main: str) -> list[str]:
     """A program of Cassandra's, with what it needs of Java's inside."""
     exported = [f"--add-exports={name}=ALL-UNNAMED" for name in _EXPORTED.split()]
     opened = [f"--add-opens={name}=ALL-UNNAMED" for name in _OPENED.split()]
-    return ["java", *_JVM, *options, *exported, *opened, "-cp", f"{jars()}/*", main]
+    java = str(maven.java_17() / "bin/java")
+    return [java, *_JVM, *options, *exported, *opened, "-cp", f"{jars()}/*", main]
 
 
 def _yaml(folder: Path, address: str, ports: tuple[int, int], seeds: str, commitlog: str) -> str:

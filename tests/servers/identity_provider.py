@@ -59,7 +59,7 @@ class IdentityProvider:
             for name, value in (usual | self.claims | claims).items()
             if value is not None
         }
-        return jwt.encode(said, self.keys[key], "ES256", {"kid": key})
+        return jwt.encode(said, jwt.Key.load(self.keys[key], "ES256"), "ES256", {"kid": key})
 
     def rotate(self, name: str) -> None:
         """Replaces all keys by a new one."""

@@ -35,7 +35,7 @@ def installed() -> Path:
 
 def _build_operator(folder: Path) -> None:
     if shutil.which("go") is None:
-        missing("KubeRay", "install Go 1.24, which builds it")
+        missing("KubeRay", "install Go 1.27, which builds it")
     environment = os.environ | {"CGO_ENABLED": "0", "GOBIN": str(folder / "env/bin")}
     quickly = ["-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w"]
     subprocess.run(["go", "install", *quickly, _KUBERAY], env=environment, check=True, timeout=1800)

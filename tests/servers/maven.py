@@ -33,12 +33,20 @@ def jars(server: str, version: str, *artifacts: str) -> Path:
     """
     folder = place(server, version)
     if shutil.which("java") is None:
-        missing("Java", "apt-get install openjdk-17-jre-headless")
+        missing("Java", "install Java 25")
     if not (folder / "complete").exists():
         if shutil.which("mvn") is None:
             missing(server, "install Maven, which fetches its jars")
         _fetch(server, folder, _POM.format("".join(map(_dependency, artifacts))))
     return folder / "jars"
+
+
+def java_17() -> Path:
+    """The home of Java 17, for Cassandra and Spark, which do not run on Java 25."""
+    homes = sorted(Path("/usr/lib/jvm").glob("java-17-openjdk-*"))
+    if not homes:
+        missing("Java 17", "apt-get install openjdk-17-jre-headless")
+    return homes[0]
 
 
 def _dependency(artifact: str) -> str:

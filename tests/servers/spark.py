@@ -88,7 +88,8 @@ def spark_session(work: Path) -> Iterator[Spark]:
     with TemporaryDirectory() as sockets:  # the path of a socket must be short
         address = f"{sockets}/spark"
         command = ["env", "-u", "SPARK_HOME", f"TZ={JVM_ZONE}", "SPARK_LOCAL_IP=127.0.0.1"]
-        command += ["LC_ALL=C.UTF-8", f"{folder}/env/bin/python", "-I"]
+        command += [f"JAVA_HOME={maven.java_17()}", "LC_ALL=C.UTF-8"]
+        command += [f"{folder}/env/bin/python", "-I"]
         command += [str(Path(__file__).with_name("spark_driver.py")), address]
         command += [f"{name}={value}" for name, value in settings.items()]
         driver = ServerProcess(command, work / "spark.log", work)

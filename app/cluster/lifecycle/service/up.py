@@ -8,7 +8,6 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
 from uuid import uuid4
 
 from tondo.app.access.keys import ensure_operator_key
@@ -72,8 +71,6 @@ StartHook = Callable[[Platform, Cluster], None]
 NOTHING_TO_DO = "nothing to do"
 _STEP_COUNT = 4
 _CONTROL_START_TIMEOUT_S = 60.0
-_VERSION_MISMATCH = "Version mismatch"
-"""The text in Ray's error when the cluster runs a different Ray or Python version."""
 
 
 def up(
@@ -145,7 +142,7 @@ def restart(platform: Platform, report: ProgressCallback, also: StartHook) -> st
     if cluster is None:
         raise Unavailable("the platform is not running", "Start it: tondo up")
     with lifecycle_lock(platform.home, "tondo restart"):
-        ray = _reconnect(cluster)
+        ray = connect(cluster)
         platform, cluster, changes = _reload_settings(platform, cluster)
         platform.require_primary()  # otherwise it could stop everything, but start nothing
         check_online_stores(platform)
@@ -195,18 +192,6 @@ def lifecycle_lock(home: Home, command: str) -> Iterator[None]:
         yield
     finally:
         lock.release()
-
-
-def _reconnect(cluster: Cluster) -> Any:
-    try:
-        return connect(cluster)
-    except RuntimeError as error:
-        if _VERSION_MISMATCH not in str(error):
-            raise
-        raise Conflict(
-            "this release needs a different version of Ray or Python than the running platform",
-            "Run tondo down, then tondo up.",
-        ) from error
 
 
 def _take_over_home(platform: Installation, address: str | None) -> None:

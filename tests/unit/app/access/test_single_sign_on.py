@@ -76,7 +76,8 @@ def signed_with_the_public_key(provider: IdentityProvider) -> str:
 def signed_by_another(provider: IdentityProvider) -> str:
     """The same claims, with the name of the provider's key and the signature of another."""
     claims = jwt.decode(provider.token(), options={"verify_signature": False})
-    return jwt.encode(claims, ec.generate_private_key(ec.SECP256R1()), "ES256", {"kid": "first"})
+    key = jwt.Key.load(ec.generate_private_key(ec.SECP256R1()), "ES256")
+    return jwt.encode(claims, key, "ES256", {"kid": "first"})
 
 
 def altered(provider: IdentityProvider) -> str:
@@ -286,7 +287,7 @@ def test_a_provider_that_contradicts_the_settings_is_not_trusted(
 def test_one_key_may_have_no_id(provider: IdentityProvider, sign_on: SingleSignOn) -> None:
     """The standard asks for ids only where there are several keys."""
     claims = jwt.decode(provider.token(), options={"verify_signature": False})
-    token = jwt.encode(claims, provider.keys["first"], "ES256")
+    token = jwt.encode(claims, jwt.Key.load(provider.keys["first"], "ES256"), "ES256")
     assert sign_on.authenticate_user(token) == ANN
 
 

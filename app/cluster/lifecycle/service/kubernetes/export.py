@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -101,13 +100,8 @@ def head_redis(settings: Settings) -> HeadRedis | None:
 
 
 def _render_dockerfile(settings: Settings) -> str:
-    """Returns the Dockerfile with this environment's Python and extras, which models may use."""
+    """Returns the Dockerfile with this environment's extras, which models may use."""
     extras = {extra for module, extra in EXTRA_BY_MODULE.items() if not is_module_missing(module)}
-    defaults = {
-        "BASE": f"python:{sys.version_info.major}.{sys.version_info.minor}-slim",
-        "EXTRAS": ",".join(sorted(required_extras(settings) | extras)),
-    }
+    names = ",".join(sorted(required_extras(settings) | extras))
     text = (CONFIG_DIR / "machine" / "Dockerfile").read_text()
-    for name, value in defaults.items():
-        text = re.sub(f"(?m)^ARG {name}=.*", f"ARG {name}={value}", text)
-    return text
+    return re.sub("(?m)^ARG EXTRAS=.*", f"ARG EXTRAS={names}", text)

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from tests.support.app.edges import up
-from tondo.app.cluster.lifecycle.service import up as lifecycle
 from tondo.app.installation.cluster import Cluster
 
 
@@ -20,10 +19,10 @@ def test_only_a_running_platform_is_restarted(tondo: Any) -> None:
 def test_another_version_of_ray_needs_a_pause(tondo: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """Ray says so when it is asked to connect, before anything is stopped."""
 
-    def connect(cluster: Cluster) -> Any:
+    def connect(cluster: Cluster, log_to_driver: bool) -> Any:
         raise RuntimeError("Version mismatch: The cluster was started with:\n    Ray: 2.60.0")
 
-    monkeypatch.setattr(lifecycle, "connect", connect)
+    monkeypatch.setattr("tondo.app.installation.cluster._connect", connect)
     up()
     ran = tondo("restart")
     assert (ran.code, "tondo down, then tondo up" in ran.err) == (1, True)
