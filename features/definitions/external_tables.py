@@ -136,7 +136,7 @@ class Query:
         return f"{self.database}#{self.sql if self.is_table else digest}"
 
 
-type ExternalLocation = Parquet | Orc | Delta | Iceberg | Query
+ExternalLocation = Parquet | Orc | Delta | Iceberg | Query
 """An external table. ``str()`` returns its unique address, which has no credentials."""
 EXTERNAL_TYPES: tuple[type[Any], ...] = get_args(ExternalLocation)
 

@@ -41,7 +41,7 @@ class _CompactFormat:
         remainder, micros = np.divmod(remainder * 10 ** (16 - digit_count + year_digits), 10**6)
         month, day, hour, minute, second = (remainder // 100**n % 100 for n in range(4, -1, -1))
         start = ((year - 1970) * 12 + month - 1).astype("datetime64[M]")
-        days = start.astype("datetime64[D]") + (day - 1)
+        days = start.astype("datetime64[D]") + (day - 1).astype("timedelta64[D]")
         is_valid = (numbers >= 10 ** (digit_count - 1)) & (numbers < 10**digit_count)
         is_valid &= ((year >= self.first_year) & (year < 2200)) | (year == 9999)
         is_valid &= (month >= 1) & (month <= 12) & (days.astype("datetime64[M]") == start)

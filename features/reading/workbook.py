@@ -92,7 +92,9 @@ class SheetRows(TextTableReader):
     def _find_hidden_cells(self) -> list[UnreadableCell | MergedCell]:
         with _open_workbook(self.file) as book:
             sheets = book.sheet_names
-            ranges = book.get_sheet_by_name(self.sheet).merged_cell_ranges or ()
+            ranges = (
+                book.get_sheet_by_name(self.sheet, load_merged_cells=True).merged_cell_ranges or ()
+            )
         merged_cells = (MergedCell(top, bottom, column) for (top, column), (bottom, _) in ranges)
         return [*merged_cells, *find_hidden_cells(self.file.path, sheets, self.sheet)]
 
@@ -173,7 +175,8 @@ def _read_rows(
 ) -> Iterator[list[str]]:
     """Yields a sheet's rows as equal-length lists of strings."""
     with _open_workbook(file) as book:
-        rows = book.get_sheet_by_name(sheet).to_python(skip_empty_area=False, nrows=limit)
+        cells_of_sheet = book.get_sheet_by_name(sheet, load_merged_cells=False)
+        rows = cells_of_sheet.to_python(skip_empty_area=False, nrows=limit)
         for row_index, row in enumerate(rows):
             cells = [_format_cell(value, decimal) for value in row]
             for column, mask in masks.get(row_index, {}).items():

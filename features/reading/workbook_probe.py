@@ -20,7 +20,7 @@ def _main(path: str, cap: str, *only: str) -> None:
     book = CalamineWorkbook.from_path(path)
     cells = dict.fromkeys(book.sheet_names, 0)
     for name in cells.keys() & (only or cells):
-        if end := book.get_sheet_by_name(name).end:
+        if end := book.get_sheet_by_name(name, load_merged_cells=False).end:
             cells[name] = (end[0] + 1) * (end[1] + 1)
     json.dump(cells, sys.stdout)
 
