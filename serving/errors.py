@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from tondo.features.errors import (
     BadInput,
-    Conflict,
-    DamagedData,
     DeadlinePassed,
     NotFound,
     QuotaExceeded,
@@ -96,32 +94,3 @@ class OverQuota(ServingError, QuotaExceeded):
         super().__init__(what, hint)
         self.args = (what, hint, retry_after_s)
         self.retry_after_s = retry_after_s
-
-
-class PackageRefused(ServingError, DamagedData):
-    """A package failed its digest check or trial load. The previous version continues to serve."""
-
-
-__all__ = [
-    "BadInput",
-    "Conflict",
-    "DamagedData",
-    "DidNotLoad",
-    "Forbidden",
-    "ForwardQueueFull",
-    "ForwardTimeout",
-    "ModelHung",
-    "ModelQueueFull",
-    "NotFound",
-    "OverItsShare",
-    "OverQuota",
-    "Overloaded",
-    "PackageRefused",
-    "ServingError",
-    "TooLarge",
-    "TooLargeForQuota",
-    "Unauthorized",
-    "Unavailable",
-    "UnknownModel",
-    "WrongMethod",
-]

@@ -18,13 +18,12 @@ from typing import Any
 
 import orjson
 
-from tondo.features.errors import DeadlinePassed, NotFound, TondoError
+from tondo.features.errors import DeadlinePassed, NotFound, TondoError, Unavailable
 from tondo.features.system import fibers
 from tondo.features.system.deadline import NO_DEADLINE, current_deadline, set_deadline
-from tondo.serving.admission import Admission
-from tondo.serving.admission.admission import set_caller
+from tondo.serving.admission.admission import Admission, set_caller
 from tondo.serving.callers import CALLER, CALLER_HEADER, RAY_CALLER, represented_caller
-from tondo.serving.errors import Overloaded, Unavailable
+from tondo.serving.errors import Overloaded
 from tondo.serving.inputs.call import Call, RequestGroup, Response
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.models.desired import NotLoaded

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from tondo.features.durations import MINUTE
-from tondo.serving.errors import Unavailable
+from tondo.features.errors import Unavailable
 from tondo.serving.inputs.fields import format_rfc3339
 
 _CLOCK_TOLERANCE = 5 * MINUTE

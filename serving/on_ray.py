@@ -19,6 +19,7 @@ from ray.serve.schema import ApplicationStatus
 from ray.util import metrics as ray_metrics
 
 from tondo.features.durations import DAY, SECOND
+from tondo.features.errors import Unavailable
 from tondo.features.system.blocking import outside_event_loop
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.deadline import Deadline
@@ -56,7 +57,6 @@ from tondo.serving.capacity.node_pools import (
 )
 from tondo.serving.capacity.on_ray import DedicatedReplicaClient, autoscaling_config
 from tondo.serving.capacity.queueing import QueueMeter
-from tondo.serving.errors import Unavailable
 from tondo.serving.front_door.report import Report
 from tondo.serving.logs import current_ids, log_as_json
 from tondo.serving.models.desired import DesiredModel, DesiredState

@@ -17,6 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tondo.features.durations import HOUR
+from tondo.features.errors import NotFound, Unavailable
 from tondo.features.online import Served
 from tondo.features.online.blocks import ServedBlock
 from tondo.features.system import fibers
@@ -27,11 +28,11 @@ from tondo.serving.arms.split import CURRENT_ARM, SHADOW, serving_name, strip_ar
 from tondo.serving.arms.trial import ActiveSplit
 from tondo.serving.callers import CALLER
 from tondo.serving.capacity.cpu_affinity import unpin_thread
-from tondo.serving.errors import DidNotLoad, NotFound, Unavailable, UnknownModel
+from tondo.serving.errors import DidNotLoad, UnknownModel
 from tondo.serving.inference.tensor_use import TensorUse
 from tondo.serving.inputs.body import Request, read_k, read_request
 from tondo.serving.inputs.call import Call
-from tondo.serving.inputs.degradation import Degradation, compute_degradation, has_no_features
+from tondo.serving.inputs.degradation import compute_degradation, has_no_features
 from tondo.serving.inputs.fields import suggest_names
 from tondo.serving.inputs.plan import RequestShape, provenance
 from tondo.serving.inputs.policy import NO_POLICIES, Policies, ServingPolicy
@@ -679,15 +680,3 @@ def _inputs(shape: RequestShape) -> dict[str, object]:
         "entities": {key.name: key.dtype for key in shape.keys},
         "request": {field.name: field.dtype for field in shape.fields},
     }
-
-
-__all__ = [
-    "NOTHING_LOADED",
-    "Degradation",
-    "Explain",
-    "Loaded",
-    "Metrics",
-    "OnlineFeatures",
-    "PredictionLog",
-    "Predictor",
-]

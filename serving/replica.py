@@ -15,7 +15,7 @@ from urllib.parse import quote
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData
 from tondo.features.online.reads.invalidation import ChangeFeed
-from tondo.serving.admission import headers_of
+from tondo.serving.admission.admission import headers_of
 from tondo.serving.errors import CannotLog
 from tondo.serving.inputs import arrow as tables
 from tondo.serving.inputs.body import parse_json

@@ -15,7 +15,7 @@ from tritonclient.grpc import service_pb2 as messages
 
 from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import BadInput, NotFound, Unavailable
-from tondo.serving.admission import headers_of
+from tondo.serving.admission.admission import headers_of
 from tondo.serving.handler import RequestHandler
 from tondo.serving.inference.request import InferRequest, parse_infer_request
 from tondo.serving.inference.scores import InferResult, check_ready, get_ready_model, infer

@@ -22,8 +22,7 @@ from tondo.app.serving.experiments.policy.statistics import (
     p_values,
 )
 from tondo.examples.bench.report import Json, build_report, resolve_size
-from tondo.serving.monitoring import Histogram, check, psi
-from tondo.serving.monitoring.drift import chi_square_quantile
+from tondo.serving.monitoring.drift import Histogram, check, chi_square_quantile, psi
 
 SEED = 17
 RUN_COUNT = 10_000

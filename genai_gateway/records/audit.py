@@ -9,7 +9,7 @@ from collections import deque
 from pathlib import Path
 
 from tondo.genai_gateway.errors import Unavailable
-from tondo.genai_gateway.records.chain import Verdict, encode_chained_line, last_line, verify_audit
+from tondo.genai_gateway.records.chain import encode_chained_line, last_line
 from tondo.genai_gateway.records.record import ExchangeRecord, Recorder
 from tondo.genai_gateway.records.refusals import RejectionMerger
 
@@ -86,6 +86,3 @@ class AuditFile(Recorder):
         if sync:
             os.fsync(self._descriptor)
         os.close(self._descriptor)
-
-
-__all__ = ["AuditFile", "Verdict", "verify_audit"]

@@ -19,11 +19,11 @@ from dataclasses import dataclass
 from time import perf_counter_ns
 
 from tondo.features.durations import DAY, SECOND
-from tondo.features.errors import DeadlinePassed, TondoError
+from tondo.features.errors import DeadlinePassed, TondoError, Unavailable
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import current_deadline
 from tondo.serving.capacity.cpu_affinity import unpin_thread
-from tondo.serving.errors import Overloaded, Unavailable
+from tondo.serving.errors import Overloaded
 from tondo.serving.models.desired import DesiredModel
 from tondo.serving.models.model import LoadedModel
 from tondo.serving.monitoring.metrics import MetricsExporter

@@ -15,7 +15,7 @@ from functools import partial
 from time import perf_counter_ns
 
 from tondo.features.durations import DAY, MILLISECOND, SECOND
-from tondo.features.errors import DeadlinePassed
+from tondo.features.errors import DeadlinePassed, Unavailable
 from tondo.features.system import fibers
 from tondo.features.system.deadline import NO_DEADLINE, Deadline, current_deadline, set_deadline
 from tondo.features.system.worker_pool import WorkerPool
@@ -24,7 +24,7 @@ from tondo.serving.arms.split import strip_arm_suffix
 from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.capacity.dedicated_replicas import ReplicaGroup
 from tondo.serving.capacity.demand import Demand
-from tondo.serving.errors import ForwardQueueFull, ForwardTimeout, Unavailable
+from tondo.serving.errors import ForwardQueueFull, ForwardTimeout
 from tondo.serving.inputs.policy import Policies, ServingPolicy
 from tondo.serving.models.cache import ModelCache, load_within_deadline
 from tondo.serving.models.desired import DesiredModel

@@ -8,8 +8,8 @@ from typing import Any, NamedTuple
 
 import orjson
 
+from tondo.features.errors import BadInput
 from tondo.features.online.blocks import ServedBlock
-from tondo.serving.errors import BadInput
 from tondo.serving.inputs.call import Call
 from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.models.model import ReadyReader

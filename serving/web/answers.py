@@ -10,7 +10,8 @@ from typing import Any
 import orjson
 import pyarrow as pa
 
-from tondo.serving.errors import BadInput, Forbidden, Unavailable, UnknownModel
+from tondo.features.errors import BadInput, Unavailable
+from tondo.serving.errors import Forbidden, UnknownModel
 from tondo.serving.inference import scores
 from tondo.serving.inference.request import InferRequest, read_infer_request
 from tondo.serving.inference.scores import (

@@ -17,7 +17,7 @@ import orjson
 from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput, DeadlinePassed
 from tondo.features.system.deadline import NO_DEADLINE, Deadline
-from tondo.serving.admission import TIMEOUT, Admitted, headers_of
+from tondo.serving.admission.admission import TIMEOUT, Admitted, headers_of
 from tondo.serving.errors import ModelQueueFull, Overloaded
 from tondo.serving.handler import RequestHandler
 from tondo.serving.inputs.body import K_HINT, Request, parse_json, read_request

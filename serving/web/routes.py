@@ -9,7 +9,8 @@ from functools import lru_cache
 from types import MappingProxyType
 from urllib.parse import unquote
 
-from tondo.serving.errors import NotFound, WrongMethod
+from tondo.features.errors import NotFound
+from tondo.serving.errors import WrongMethod
 
 MAX_ARGUMENT_LENGTH = 200
 _CACHE_SIZE = 8_192

@@ -17,11 +17,11 @@ from typing import Any, Protocol
 
 import orjson
 
-from tondo.features.errors import TondoError
+from tondo.features.errors import NotFound, TondoError
 from tondo.features.system.deadline import NO_DEADLINE, current_deadline, set_deadline
 from tondo.serving.admission.admission import DIRECT_HEADER, LONG
 from tondo.serving.capacity.busy import ARRIVAL_KEY, BUSY_LOOP
-from tondo.serving.errors import NotFound, Overloaded
+from tondo.serving.errors import Overloaded
 from tondo.serving.handler import RequestHandler, RequestScope
 from tondo.serving.inputs.arrow import ARROW_MEDIA_TYPE
 from tondo.serving.inputs.call import Call, Reply, Response

@@ -22,7 +22,7 @@ import httptools
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE
 
 from tondo.features.system import fibers
-from tondo.serving.admission import LONG
+from tondo.serving.admission.admission import LONG
 from tondo.serving.capacity.busy import BUSY_LOOP
 from tondo.serving.inputs.call import Call, Headers, Response
 from tondo.serving.web.ready_requests import (

@@ -25,7 +25,7 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.compiled import native
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import FOREVER
-from tondo.features.errors import DamagedData
+from tondo.features.errors import BadInput, DamagedData
 from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.cache import CacheBudget, CachedEntity, CellCache
@@ -34,7 +34,6 @@ from tondo.features.online.served import NOWHERE, Position
 from tondo.features.online.store import CacheOrigin, EntityCells, Head, Version
 from tondo.features.testing import ManualClock
 from tondo.features.values.keys import key_bytes
-from tondo.serving.errors import BadInput
 from tondo.serving.inputs.degradation import NO_DEGRADATION
 from tondo.serving.inputs.fields import compile_field
 from tondo.serving.inputs.plan import RequestShape, request_shape

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from tests.support.serving.admission import Door
 from tondo.features.durations import MILLISECOND
 from tondo.features.errors import DeadlinePassed
-from tondo.serving.admission import Admitted
+from tondo.serving.admission.admission import Admitted
 from tondo.serving.errors import OverItsShare, Overloaded
 
 steps = st.lists(

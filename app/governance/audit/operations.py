@@ -21,7 +21,7 @@ from tondo.app.operations.fields import (
     Option,
     doc,
 )
-from tondo.genai_gateway.records import audit as gateway_audit
+from tondo.genai_gateway.records import chain as gateway_chain
 
 Subject = Annotated[
     Address,
@@ -74,7 +74,7 @@ def _verify_all_logs(platform: Platform) -> list[AuditLogVerification]:
     collect_gateway_audit(platform)
     rows = verify_logs(platform)
     for path in sorted(LlmHome.of(platform).audit.glob("*.jsonl")):
-        verdict = gateway_audit.verify_audit(path)
+        verdict = gateway_chain.verify_audit(path)
         problem = (
             "" if verdict.is_intact else f"the audit log was changed at line {verdict.broken_at}"
         )

@@ -28,7 +28,7 @@ from tondo.features.offline.ingest import (
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.money.ledger import BlockRequest, Meter
 from tondo.genai_gateway.money.sqlite import SqliteLedger
-from tondo.serving.monitoring import DriftReport, FeatureDrift
+from tondo.serving.monitoring.drift import DriftReport, FeatureDrift
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.serving.prediction_logs.lake_tables import LakePredictions
 from tondo.serving.prediction_logs.records import BatchOrigin

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tondo.features.durations import MILLISECOND
 from tondo.features.testing import ManualClock
-from tondo.serving.admission import Admission, Admitted
+from tondo.serving.admission.admission import Admission, Admitted
 from tondo.serving.errors import Overloaded
 from tondo.serving.inputs.policy import ServingPolicy, index_by_model
 

@@ -26,7 +26,8 @@ from tondo.genai_gateway.errors import Unauthorized, Unavailable
 from tondo.genai_gateway.keys import Caller, Limits
 from tondo.genai_gateway.records import audit as audit_module
 from tondo.genai_gateway.records import metrics
-from tondo.genai_gateway.records.audit import AuditFile, verify_audit
+from tondo.genai_gateway.records.audit import AuditFile
+from tondo.genai_gateway.records.chain import verify_audit
 from tondo.genai_gateway.records.record import ExchangeRecord, RecordingLayer
 
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"

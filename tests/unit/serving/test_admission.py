@@ -15,8 +15,7 @@ from tondo.features.durations import HOUR, MILLISECOND, SECOND
 from tondo.features.errors import DeadlinePassed
 from tondo.features.system.deadline import current_deadline
 from tondo.features.testing import ManualClock
-from tondo.serving.admission import Shedding
-from tondo.serving.admission.shedding import LoopLag
+from tondo.serving.admission.shedding import LoopLag, Shedding
 from tondo.serving.errors import OverItsShare, Overloaded, TooLarge
 from tondo.serving.inputs.policy import ServingPolicy, index_by_model
 from tondo.serving.models.desired import DesiredModel, DesiredState

@@ -5,16 +5,17 @@ import pytest
 from scipy.stats import chi2
 
 from tondo.features.errors import BadInput
-from tondo.serving.monitoring import (
+from tondo.serving.monitoring.drift import (
     DriftPolicy,
     Histogram,
     check,
     check_segments,
+    chi_square_quantile,
     decile_edges,
     histogram_of,
     psi,
+    psi_threshold,
 )
-from tondo.serving.monitoring.drift import chi_square_quantile, psi_threshold
 
 NO_FLOOR = DriftPolicy(alpha=0.01, psi_floor=0.0, missing_floor=1.0, min_rows=1)
 

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
-from tondo.serving.monitoring import BatchedMetrics
+from tondo.serving.monitoring.metrics import BatchedMetrics
 from tondo.serving.monitoring.serve_panels import ServeDashboardMetrics
 
 

@@ -13,10 +13,10 @@ import pytest
 
 from tests.support.training.learnable_flights import START, flights_plan
 from tests.unit.conftest import BODY
-from tondo.features.errors import BadInput
+from tondo.features.errors import BadInput, NotFound
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online import Served
-from tondo.serving.errors import CannotLog, NotFound, UnknownModel
+from tondo.serving.errors import CannotLog, UnknownModel
 from tondo.serving.inputs.degradation import NO_DEGRADATION, compute_degradation
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.model import ScoreResult

@@ -12,7 +12,8 @@ import pytest
 from tests.support.app.control_bench import FAMILY, ControlBench
 from tests.unit.conftest import BODY
 from tondo.features.durations import MINUTE
-from tondo.serving.errors import Unavailable, UnknownModel
+from tondo.features.errors import Unavailable
+from tondo.serving.errors import UnknownModel
 from tondo.serving.models.desired import DesiredState, load_state
 
 

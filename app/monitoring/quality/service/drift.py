@@ -59,14 +59,14 @@ from tondo.features.offline.shuffle.row_sample import RowSample
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.errors import Forbidden
-from tondo.serving.monitoring import (
+from tondo.serving.monitoring.drift import (
     DriftPolicy,
     DriftReport,
     FeatureDrift,
     Histogram,
     check_segments,
 )
-from tondo.serving.monitoring import check as compare
+from tondo.serving.monitoring.drift import check as compare
 from tondo.serving.monitoring.input_counts import (
     SCORE_COLUMN,
     histogram_from_counts,

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import pyarrow as pa
 
-from tondo.serving.monitoring import DriftPolicy, DriftReport, check
+from tondo.serving.monitoring.drift import DriftPolicy, DriftReport, check
 from tondo.serving.monitoring.input_counts import reference_histogram
 from tondo.training.package import Package
 from tondo.training.package.baseline import text_bins, text_codes

@@ -12,7 +12,7 @@ from tondo.app.errors import BadInput, NotFound
 from tondo.app.monitoring.quality.service.training_rows import sample_training_rows
 from tondo.features.offline.shuffle.row_sample import RowSample
 from tondo.features.values.naming import did_you_mean
-from tondo.serving.monitoring import Histogram
+from tondo.serving.monitoring.drift import Histogram
 from tondo.serving.monitoring.input_counts import reference_histogram
 from tondo.training.package.baseline import bins_of, text_bins, values_for_binning, with_codes
 from tondo.training.package.columns import input_values

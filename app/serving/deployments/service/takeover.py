@@ -28,7 +28,7 @@ from tondo.features.online.grid_reader import GridReader
 from tondo.features.online.reader import FeatureReader
 from tondo.features.system.clock import Clock
 from tondo.features.values.dtypes import to_arrow
-from tondo.serving.monitoring import DriftPolicy, FeatureDrift, Histogram, check
+from tondo.serving.monitoring.drift import DriftPolicy, FeatureDrift, Histogram, check
 from tondo.serving.monitoring.input_counts import reference_histogram
 from tondo.training.package import Package
 from tondo.training.package.baseline import values_for_binning

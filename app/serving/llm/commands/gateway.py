@@ -235,7 +235,7 @@ def detectors(output: OutputOption = Output.table) -> None:
 def audit(output: OutputOption = Output.table) -> None:
     """Check the audit log for changed or removed records."""
     from tondo.app.installation.gateway_audit import collect_gateway_audit
-    from tondo.genai_gateway.records.audit import verify_audit
+    from tondo.genai_gateway.records.chain import verify_audit
 
     collect_gateway_audit(platform())
     verdicts = {

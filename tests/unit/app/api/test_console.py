@@ -30,7 +30,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.quality.service.drift import DriftResult
 from tondo.app.monitoring.quality.service.monitor_checks import save_drift_result
 from tondo.features.testing import ManualClock
-from tondo.serving.monitoring import DriftReport, FeatureDrift
+from tondo.serving.monitoring.drift import DriftReport, FeatureDrift
 from tondo.training.gallery import ModelVersion
 
 

@@ -39,7 +39,7 @@ from tondo.features.durations import DAY, MINUTE, SECOND
 from tondo.features.errors import Unfinished
 from tondo.features.testing import ManualClock
 from tondo.serving.front_door.report import Report
-from tondo.serving.monitoring import DriftReport, FeatureDrift
+from tondo.serving.monitoring.drift import DriftReport, FeatureDrift
 
 TIMEOUT = ValidationVerdict("it did not finish within 120 s", again=True, transient=True)
 

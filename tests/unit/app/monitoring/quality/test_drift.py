@@ -65,7 +65,7 @@ from tondo.serving import on_ray
 from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import request_shape
 from tondo.serving.models.model import RespondingVersion, ScoreResult
-from tondo.serving.monitoring import DriftReport, FeatureDrift
+from tondo.serving.monitoring.drift import DriftReport, FeatureDrift
 from tondo.serving.monitoring.input_counts import SCORE_COLUMN, select_monitored_columns
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.serving.prediction_logs.lake_tables import LakePredictions

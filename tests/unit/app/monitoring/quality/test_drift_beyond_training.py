@@ -25,7 +25,7 @@ from tondo.app.monitoring.quality.service.drift import DriftResult, compare_coun
 from tondo.app.monitoring.quality.service.input_ledger import InputHistograms
 from tondo.app.monitoring.quality.service.segments import segment_histograms
 from tondo.features import col
-from tondo.serving.monitoring import DriftPolicy, FeatureDrift, check
+from tondo.serving.monitoring.drift import DriftPolicy, FeatureDrift, check
 from tondo.serving.monitoring.input_counts import (
     _float32_edges,
     histogram_from_counts,

@@ -19,7 +19,7 @@ from tondo.app.monitoring.quality.service.calendar_columns import calendar_colum
 from tondo.app.monitoring.quality.service.watched_version import resolve_monitored_version
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import DAY, HOUR
-from tondo.serving.monitoring import Histogram, check
+from tondo.serving.monitoring.drift import Histogram, check
 
 
 @pytest.mark.parametrize("has_champion", [True, False])
