@@ -7,7 +7,7 @@ schema or ends early.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, field
 
 from tondo.genai_gateway.citations import WebCitation
@@ -263,14 +263,6 @@ class StreamAccumulator:
             choice.tools[event.index][1].append(event.arguments)
         else:
             choice.finished = event
-
-
-def events_to_response(events: Iterable[Event]) -> Answer:
-    """Combines stream events into a complete response."""
-    accumulator = StreamAccumulator()
-    for event in events:
-        accumulator.add(event)
-    return accumulator.answer()
 
 
 def response_to_events(response: Answer) -> Iterator[Event]:

@@ -43,11 +43,6 @@ class Vault:
     def __len__(self) -> int:
         return len(self._values)
 
-    @property
-    def max_placeholder_length(self) -> int:
-        """The length of the longest placeholder."""
-        return self._max_length
-
     def placeholder_for(self, kind: str, value: str) -> str:
         """Returns a value's placeholder, creating it on first use."""
         placeholder = self._placeholders.get((kind, value))

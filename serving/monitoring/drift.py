@@ -25,7 +25,6 @@ from tondo.features.errors import BadInput
 
 _MAX_OUTLIER_FRACTION = 0.01
 """The maximum fraction of training values that may fall outside a baseline's limits."""
-_DECILES = np.arange(0.1, 1.0, 0.1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,31 +110,15 @@ def new_code_mask(
     return (values > lower_limit) & ~np.isin(values, codes)
 
 
-def decile_edges(values: Sequence[float] | NDArray[np.float64]) -> tuple[float, ...]:
-    """Returns the distinct inner decile edges of a reference sample.
-
-    No edge equals the largest value, so that no bin of the reference is empty.
-    """
-    non_nan_values = _drop_nan(np.asarray(values, dtype=np.float64))
-    if non_nan_values.size == 0:
-        return ()
-    edges = np.unique(np.quantile(non_nan_values, _DECILES, method="inverted_cdf"))
-    return tuple(edges[edges < non_nan_values.max()].tolist())
-
-
 def histogram_of(
     values: Sequence[float | None] | NDArray[np.float64], edges: tuple[float, ...]
 ) -> Histogram:
     """Builds a histogram with the given bin edges. ``None`` and NaN count as missing."""
     array = np.asarray(values, dtype=np.float64)
-    non_nan_values = _drop_nan(array)
+    non_nan_values = array[~np.isnan(array)]
     bin_indexes = np.searchsorted(np.asarray(edges), non_nan_values, side="left")
     counts = np.bincount(bin_indexes, minlength=len(edges) + 1)
     return Histogram(edges, tuple(counts.tolist()), int(array.size - non_nan_values.size))
-
-
-def _drop_nan(values: NDArray[np.float64]) -> NDArray[np.float64]:
-    return values[~np.isnan(values)]
 
 
 _SMOOTHING = 0.5

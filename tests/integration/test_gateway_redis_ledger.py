@@ -12,8 +12,9 @@ from typing import Any
 import pytest
 
 from tests.servers.redis import RedisServer, redis_server
+from tests.support.genai_gateway.clock import ManualClock
 from tests.support.genai_gateway.ledger import Both, World
-from tondo.genai_gateway.clock import SECOND, ManualClock, SystemClock
+from tondo.genai_gateway.clock import SECOND, SystemClock
 from tondo.genai_gateway.errors import GatewayError
 from tondo.genai_gateway.money.allowance import Allowance
 from tondo.genai_gateway.money.ledger import Balance, Meter

@@ -14,6 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.genai_gateway.documents import SURFACES, Strict
+from tests.support.genai_gateway.events import events_to_response
 from tondo.genai_gateway.conversation import Answer, ChatRequest, Choice, Text, Usage
 from tondo.genai_gateway.events import (
     ChoiceFinished,
@@ -23,7 +24,6 @@ from tondo.genai_gateway.events import (
     TextDelta,
     ToolDelta,
     ToolStarted,
-    events_to_response,
 )
 from tondo.genai_gateway.exchange import Exchange, Reply
 from tondo.genai_gateway.guardrails.detector import Detector, replace_findings, run_detectors
@@ -153,7 +153,7 @@ def test_the_hold_is_no_longer_than_a_placeholder(value: str, size: int) -> None
     for n in range(0, len(text), size):
         fed += len(text[n : n + size])
         shown += len(restorer.feed(text[n : n + size]).replace(value, name))
-        assert fed - shown <= vault.max_placeholder_length
+        assert fed - shown <= vault._max_length
 
 
 async def together(events: Iterator[Event], chance: random.Random) -> Stream:

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from tests.support.genai_gateway.clock import ManualClock
 from tests.support.genai_gateway.ledger import BUDGET, World
-from tondo.genai_gateway.clock import ManualClock
 from tondo.genai_gateway.errors import GatewayError, Limited, OutOfBudget
 from tondo.genai_gateway.money.allowance import Allowance, Reservation
 from tondo.genai_gateway.money.ledger import Batch, LedgerEntry, Meter

@@ -6,7 +6,8 @@ import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.serving.monitoring.drift import decile_edges, histogram_of, psi
+from tests.support.serving.histograms import decile_edges
+from tondo.serving.monitoring.drift import histogram_of, psi
 
 values = st.lists(st.one_of(st.none(), st.floats(allow_infinity=False)), max_size=60)
 

@@ -8,7 +8,7 @@ from tondo.features.findings import Finding
 from tondo.training.package.columns import MatrixColumn, input_names
 from tondo.training.package.output_definitions import gathered_keys
 
-NAMED, POSITIONAL = "named", "positional"
+POSITIONAL = "positional"
 """Whether a client's tensors say which columns and categories they have."""
 
 

@@ -61,12 +61,6 @@ class Bins:
     commonest: int = 0
     codes: tuple[float, ...] = ()
 
-    @property
-    def missing_rate(self) -> float:
-        """The fraction of values that are null or NaN."""
-        total = sum(self.counts) + self.missing
-        return self.missing / total if total else 0.0
-
 
 @dataclass(frozen=True, slots=True)
 class Baseline:

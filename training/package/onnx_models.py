@@ -30,11 +30,6 @@ _CLASS_LABEL_ATTRIBUTES = ("classlabels_strings", "classlabels_int64s", "classla
 _FLOAT_TYPES = (TensorProto.FLOAT, TensorProto.DOUBLE, TensorProto.FLOAT16)
 
 
-def class_labels(content: bytes) -> list[Any]:
-    """Returns a model's class labels in score order."""
-    return _find_labels(onnx.load_model_from_string(content).graph)
-
-
 def _find_labels(graph: Any) -> list[Any]:
     """Returns the class labels from the last node that declares them or looks them up."""
     constants = {tensor.name: tensor for tensor in graph.initializer}

@@ -4,14 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from tondo.features.definitions.plan import ServicePlan, select_outputs
 from tondo.features.values.frozen import FrozenMap
 from tondo.training.package.columns import MatrixColumn
-
-if TYPE_CHECKING:
-    pass
 
 
 def prune_plan(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> ServicePlan:

@@ -64,8 +64,8 @@ class Binning:
         return " to ".join(map(_format_edge, sorted({low, high - 1})))
 
 
-def fit_binning(values: pa.Array | pa.ChunkedArray, bins: int = MAX_BINS) -> Binning:
-    """Chooses up to ``bins`` ranges with round edges and similar row counts.
+def fit_binning(values: pa.Array | pa.ChunkedArray) -> Binning:
+    """Chooses up to ``MAX_BINS`` ranges with round edges and similar row counts.
 
     Values that are not numbers, or that have few distinct values, are not binned.
     """
@@ -78,7 +78,7 @@ def fit_binning(values: pa.Array | pa.ChunkedArray, bins: int = MAX_BINS) -> Bin
         return Binning()
     edges = []
     # Each edge divides the remaining rows, so a frequent value such as 0 uses up only one bin.
-    for remaining_bins in range(max(bins, 2), 1, -1):
+    for remaining_bins in range(MAX_BINS, 1, -1):
         if numbers[0] == numbers[-1]:
             break
         edges.append(_round_edge(numbers, len(numbers) // remaining_bins))

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from tondo.genai_gateway.clock import ManualClock
+from tests.support.genai_gateway.clock import ManualClock
 from tondo.genai_gateway.errors import Limited, OutOfBudget
 from tondo.genai_gateway.money.allowance import Allowance, Reservation
 from tondo.genai_gateway.money.ledger import Balance, Batch, BlockRequest, Grant, Ledger, Meter

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from tondo.genai_gateway.clock import ManualClock
+from tests.support.genai_gateway.clock import ManualClock
 from tondo.genai_gateway.errors import GatewayError, Limited
 from tondo.genai_gateway.money.allowance import Allowance
 from tondo.genai_gateway.money.ledger import Batch, BlockRequest, Grant, Meter

@@ -7,6 +7,7 @@ from typing import Any
 import orjson
 import pytest
 
+from tests.support.genai_gateway.clock import ManualClock
 from tests.support.genai_gateway.gateway_exchange import exchange
 from tests.support.genai_gateway.gateway_world import (
     KEY,
@@ -24,7 +25,6 @@ from tests.support.genai_gateway.gateway_world import (
     unnamed,
 )
 from tests.support.training.model_doubles import words_of
-from tondo.genai_gateway.clock import ManualClock
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.keys import Caller
 

@@ -9,6 +9,7 @@ from typing import Any
 import orjson
 import pytest
 
+from tests.support.genai_gateway.clock import ManualClock
 from tests.support.genai_gateway.gateway_exchange import (
     Kept,
     StoppedClock,
@@ -34,7 +35,7 @@ from tests.support.genai_gateway.gateway_world import (
     run,
 )
 from tests.support.training.model_doubles import speak_anthropic
-from tondo.genai_gateway.clock import ManualClock, SystemClock
+from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.keys import Caller, Limits
 from tondo.genai_gateway.money.allowance import Allowance

@@ -5,12 +5,12 @@ from __future__ import annotations
 import orjson
 import pytest
 
+from tests.support.genai_gateway.events import events_to_response
 from tests.support.genai_gateway.gateway_exchange import exchange
 from tests.support.genai_gateway.gateway_world import chat, chat_completion
 from tests.support.training.model_doubles import speak_anthropic
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import CannotTranslate
-from tondo.genai_gateway.events import events_to_response
 from tondo.genai_gateway.providers.anthropic import AnthropicAdapter
 from tondo.genai_gateway.providers.gemini import GeminiAdapter
 from tondo.genai_gateway.providers.openai import OpenAIAdapter

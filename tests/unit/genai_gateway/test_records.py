@@ -10,6 +10,7 @@ from typing import Any
 import orjson
 import pytest
 
+from tests.support.genai_gateway.clock import ManualClock
 from tests.support.genai_gateway.gateway_exchange import Kept, MemoryMeters, exchange
 from tests.support.genai_gateway.gateway_world import (
     KEY,
@@ -20,7 +21,6 @@ from tests.support.genai_gateway.gateway_world import (
     chat_completion,
 )
 from tests.support.training.model_doubles import speak_openai
-from tondo.genai_gateway.clock import ManualClock
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import Unauthorized, Unavailable
 from tondo.genai_gateway.keys import Caller, Limits

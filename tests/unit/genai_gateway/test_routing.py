@@ -14,6 +14,7 @@ import pytest
 import uvloop
 import yaml
 
+from tests.support.genai_gateway.clock import ManualClock
 from tests.support.genai_gateway.gateway_world import (
     Got,
     Received,
@@ -28,7 +29,6 @@ from tests.support.genai_gateway.gateway_world import (
 )
 from tests.support.paths import ROOT
 from tests.support.training.model_doubles import say_hello, two_servers, words_of
-from tondo.genai_gateway.clock import ManualClock
 from tondo.genai_gateway.config import read_config
 from tondo.genai_gateway.conversation import (
     EmbeddingRequest,

@@ -7,8 +7,9 @@ import threading
 
 import pytest
 
+from tests.support.genai_gateway.clock import ManualClock
 from tests.support.genai_gateway.gateway_world import run
-from tondo.genai_gateway.clock import MINUTE, SECOND, ManualClock
+from tondo.genai_gateway.clock import MINUTE, SECOND
 from tondo.genai_gateway.clouds import AccessToken, TokenAuthentication
 from tondo.genai_gateway.errors import UpstreamFailed
 

@@ -10,9 +10,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.support.genai_gateway.events import events_to_response
 from tondo.genai_gateway.conversation import Answer, Choice, Json, Reasoning, Text, ToolCall, Usage
 from tondo.genai_gateway.errors import CannotTranslate, UpstreamFailed
-from tondo.genai_gateway.events import Event, events_to_response, response_to_events
+from tondo.genai_gateway.events import Event, response_to_events
 from tondo.genai_gateway.providers.anthropic import AnthropicAdapter
 from tondo.genai_gateway.providers.gemini import GeminiAdapter
 from tondo.genai_gateway.providers.openai import OpenAIAdapter

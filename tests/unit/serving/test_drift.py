@@ -4,6 +4,7 @@ import numpy as np
 import pytest
 from scipy.stats import chi2
 
+from tests.support.serving.histograms import decile_edges
 from tondo.features.errors import BadInput
 from tondo.serving.monitoring.drift import (
     DriftPolicy,
@@ -11,7 +12,6 @@ from tondo.serving.monitoring.drift import (
     check,
     check_segments,
     chi_square_quantile,
-    decile_edges,
     histogram_of,
     psi,
     psi_threshold,

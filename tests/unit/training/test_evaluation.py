@@ -111,7 +111,7 @@ def test_reference_bins_are_deciles_without_empty_ones() -> None:
     assert category_bins(codes) == Bins((0.0, 1.0), (600, 390, 10), 5)
     lumpy = bins_of(np.array([0.0] * 95 + [1.0] * 5 + [np.nan] * 10))
     assert (lumpy.edges, lumpy.counts, lumpy.missing) == ((0.0,), (95, 5), 10)
-    assert lumpy.missing_rate == pytest.approx(10 / 110)
+    assert (lumpy.missing, sum(lumpy.counts)) == (10, 100)
     assert bins_of([]).counts == bins_of([np.nan]).counts == (0,)
 
 

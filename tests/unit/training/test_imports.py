@@ -18,7 +18,8 @@ from tondo.training.package.answer import Answer
 from tondo.training.package.class_matching import ClassOptions, match_classes
 from tondo.training.package.intake import FRAMEWORK_BY_SUFFIX, ImportSpec, verify_model_file
 from tondo.training.package.mlflow import pack_mlflow_model
-from tondo.training.package.onnx_models import class_labels
+from tondo.training.package.onnx_models import served_classes
+from tondo.training.package.output_matching import OutputOptions
 from tondo.training.package.runtimes import FILES, Runtime, open_runtime
 
 RANDOM = np.random.default_rng(0)
@@ -45,7 +46,9 @@ def test_classes_get_the_order_of_the_family(tmp_path: Path) -> None:
     theirs = LogisticRegression().fit(ROWS, np.array(["on time", "early", "late"])[PLACES])
     file = saved(tmp_path / "theirs.onnx", theirs)
     family = Answer("classes", ("late", "on time", "early"))
-    match = match_classes(class_labels(file.read_bytes()), family, ClassOptions())
+    match = match_classes(
+        served_classes(file.read_bytes(), (), family, OutputOptions()), family, ClassOptions()
+    )
     assert match is not None
     expected = ImportSpec(3, family, (0.0, 0.0, 0.0), classes=match.indexes)
     found = taken(tmp_path, file, expected).predict(ROWS)
