@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Protocol
 
 from tondo.features.errors import BadInput, DamagedData, NotFound, Unavailable
+from tondo.features.system.files import sync_folder
 from tondo.features.values.naming import did_you_mean
 from tondo.training.package.digest import list_files, tree_digest
 
@@ -165,7 +166,7 @@ class LocalArtifacts(ArtifactStore):
             _sync_tree(staging_path)
             os.utime(staging_path)
             _move_into_store(staging_path, path)
-        _sync_folder(path.parent)
+        sync_folder(path.parent)
 
 
 def _stored_at(path: Path) -> int:
@@ -212,12 +213,4 @@ def _sync_tree(path: Path) -> None:
             os.fsync(stream.fileno())
     if path.is_dir():
         for folder in (path, *(p for p in path.rglob("*") if p.is_dir())):
-            _sync_folder(folder)
-
-
-def _sync_folder(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+            sync_folder(folder)

@@ -41,6 +41,7 @@ from tondo.training.rows.frame_files import Mask, read_selected_rows, read_selec
 from tondo.training.rows.groups import group_ids, retrieved_mask
 from tondo.training.rows.spilling import collect_array
 from tondo.training.rows.spine import KNOWN_AT, LABEL
+from tondo.training.rows.times import times_to_micros
 from tondo.training.rows.weights import WEIGHT, row_weights
 from tondo.training.splits import RollingSplit
 from tondo.training.trainers.pretrained import pretrained_file
@@ -349,9 +350,7 @@ def _read_timestamps(model: CanvasModel, table: pa.Table) -> Ints:
             f"column {model.spine.time!r} is {column.type}, not a timestamp with a time zone",
             "Store the column as UTC timestamps.",
         )
-    micros = column.cast(pa.timestamp("us", tz="UTC"), safe=False).cast(pa.int64())
-    min_timestamp = np.iinfo(np.int64).min
-    return np.asarray(micros.fill_null(min_timestamp).to_numpy(), dtype=np.int64)
+    return times_to_micros(column)
 
 
 def _range_hint(timestamps: Ints) -> str:

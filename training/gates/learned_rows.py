@@ -29,12 +29,12 @@ from tondo.training.gates.import_leakage import version_training_cutoff
 from tondo.training.results import ModelInputs
 from tondo.training.rows.groups import RETRIEVED
 from tondo.training.rows.spine import KNOWN_AT, LABEL
+from tondo.training.rows.times import NO_TIME, times_to_micros
 from tondo.training.rows.weights import WEIGHT
 
 Mask = npt.NDArray[np.bool_]
 TRAINING_CUTOFF_KEY: Final = "learned_until"
 """The key for the training cutoff (UTC µs), recorded if it is after the validation period."""
-_NO_TIME = np.iinfo(np.int64).min
 _TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
 
 
@@ -67,7 +67,7 @@ class SeenRows:
         )
         if self.until is not None and has_time:
             # Rows before the training period count too, since the model has seen their future.
-            return _timestamps(rows, time_column) < self.until, not self.is_imported
+            return times_to_micros(rows[time_column]) < self.until, not self.is_imported
         if (
             training_set is not None
             and self.held_out is None
@@ -105,9 +105,9 @@ def knowledge_cutoff(model: CanvasModel, tables: Sequence[pa.Table]) -> int | No
     for table in tables:
         if time_column not in table.column_names:
             return None
-        ends.append(int(_timestamps(table, time_column).max(initial=_NO_TIME)) + 1)
+        ends.append(int(times_to_micros(table[time_column]).max(initial=NO_TIME)) + 1)
         if KNOWN_AT in table.column_names:
-            ends.append(int(_timestamps(table, KNOWN_AT).max(initial=_NO_TIME)))
+            ends.append(int(times_to_micros(table[KNOWN_AT]).max(initial=NO_TIME)))
     return max(ends)
 
 
@@ -174,9 +174,3 @@ def row_identity_keys(rows: pa.Table, columns: Sequence[str]) -> Any:
         values = column.cast(_TIMESTAMP_TYPE, safe=False).cast(pa.int64()) if is_time else column
         key_parts.append(values.cast(pa.large_string()).fill_null("\x00"))
     return pc.binary_join_element_wise(*key_parts, pa.scalar("\x1f", pa.large_string()))
-
-
-def _timestamps(rows: pa.Table, column: str) -> npt.NDArray[np.int64]:
-    """Returns a column's timestamps in UTC µs, with nulls mapped to the minimum int64."""
-    times = rows.column(column).cast(_TIMESTAMP_TYPE, safe=False).cast(pa.int64())
-    return np.asarray(times.fill_null(_NO_TIME), np.int64)

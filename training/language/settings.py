@@ -7,8 +7,7 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from tondo.features.errors import BadInput
-from tondo.features.values.naming import did_you_mean
-from tondo.training.trainers.settings import describe_type_mismatch
+from tondo.training.trainers.settings import check_parameters
 
 FRAMEWORK = "language"
 _MAX_RANK = 64
@@ -44,14 +43,7 @@ class LanguageSettings:
 def language_settings(family: str, parameters: Mapping[str, Any]) -> LanguageSettings:
     """Merges parameters with the defaults. Raises BadInput for an invalid one."""
     defaults = asdict(LanguageSettings())
-    given = {name: value for name, value in parameters.items() if name != "objective"}
-    for name, value in given.items():
-        if name not in defaults:
-            hint = did_you_mean(name, defaults, "parameters")
-            raise BadInput(f"{family}: unknown language model parameter {name!r}", hint)
-        if expected := describe_type_mismatch(value, defaults[name]):
-            raise BadInput(f"{family}: {name}={value!r} must be {expected}", "Correct the value.")
-    settings = LanguageSettings(**given)
+    settings = LanguageSettings(**check_parameters(family, "language model", parameters, defaults))
     if not (settings.base and settings.prompt):
         raise BadInput(
             f"{family} needs a base model and a prompt",

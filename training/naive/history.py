@@ -10,8 +10,9 @@ import pyarrow.compute as pc
 
 from tondo.training.naive.seasons import Season
 from tondo.training.package.arrays import Floats, Ints
-from tondo.training.rows.labeled_spine import NO_TIME, read_times
+from tondo.training.rows.labeled_spine import read_times
 from tondo.training.rows.spine import LABEL
+from tondo.training.rows.times import NO_TIME
 
 
 @dataclass(frozen=True, slots=True)

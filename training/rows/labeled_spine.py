@@ -45,9 +45,8 @@ from tondo.training.rows.spine import (
     select_labeled_rows,
     spine_table,
 )
+from tondo.training.rows.times import NO_TIME, times_to_micros
 from tondo.training.spine_definition import Spine, window_column
-
-NO_TIME = np.iinfo(np.int64).min
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -201,7 +200,7 @@ def _compute_label(
     )
     return _WindowLabel(
         values=pa.table({"label": result.values}),
-        complete_at=_to_micros(result.complete_at),
+        complete_at=times_to_micros(result.complete_at),
         is_mature=result.is_mature,
         immature=result.report.immature,
         notes=result.report.notes(),
@@ -257,11 +256,7 @@ def was_covered(
 
 def read_times(rows: pa.Table, name: str) -> Ints:
     """Returns a timestamp column in UTC µs, with ``NO_TIME`` for nulls. Raises BadInput."""
-    return _to_micros(spine_column(rows, name, "time"))
-
-
-def _to_micros(times: pa.Array) -> Ints:
-    return np.asarray(times.cast(pa.int64()).fill_null(NO_TIME))
+    return times_to_micros(spine_column(rows, name, "time"))
 
 
 @dataclass(slots=True)

@@ -39,13 +39,7 @@ def resolve_network_settings(
 ) -> dict[str, Any]:
     """Merges a model's parameters with the defaults. Raises BadInput for an invalid parameter."""
     defaults = NETWORK_DEFAULTS[framework]
-    overrides = {name: value for name, value in parameters.items() if name != "objective"}
-    for parameter, value in overrides.items():
-        if parameter not in defaults:
-            hint = did_you_mean(parameter, defaults, "parameters")
-            raise BadInput(f"{name}: unknown neural network parameter {parameter!r}", hint)
-        if problem := describe_type_mismatch(value, defaults[parameter]):
-            raise BadInput(f"{name}: {parameter}={value!r} must be {problem}", "Correct the value.")
+    overrides = check_parameters(name, "neural network", parameters, defaults)
     if overrides.get("pretrained", defaults.get("pretrained")) == "":
         raise BadInput(
             f"{name} does not specify a pretrained model",
@@ -56,6 +50,20 @@ def resolve_network_settings(
             f"{name}: two-tower models do not support int8", "Remove the int8 parameter."
         )
     return {**defaults, **overrides}
+
+
+def check_parameters(
+    model: str, kind: str, parameters: Mapping[str, Any], defaults: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Returns the parameters without the objective. Raises BadInput for an invalid one."""
+    overrides = {name: value for name, value in parameters.items() if name != "objective"}
+    for name, value in overrides.items():
+        if name not in defaults:
+            hint = did_you_mean(name, defaults, "parameters")
+            raise BadInput(f"{model}: unknown {kind} parameter {name!r}", hint)
+        if problem := describe_type_mismatch(value, defaults[name]):
+            raise BadInput(f"{model}: {name}={value!r} must be {problem}", "Correct the value.")
+    return overrides
 
 
 def describe_type_mismatch(value: Any, default: Any) -> str:

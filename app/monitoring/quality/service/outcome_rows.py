@@ -38,8 +38,9 @@ from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.spine_checks import row_source
 from tondo.training.rows.forecast_rows import map_times
-from tondo.training.rows.labeled_spine import NO_TIME, read_times
+from tondo.training.rows.labeled_spine import read_times
 from tondo.training.rows.spine import evaluate_column, spine_table
+from tondo.training.rows.times import NO_TIME
 from tondo.training.rows.weights import WEIGHT, weights_to_float
 from tondo.training.spine_definition import Spine
 

@@ -47,8 +47,9 @@ from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.training.canvas import CanvasModel
 from tondo.training.package.arrays import Floats
-from tondo.training.rows.labeled_spine import NO_TIME, read_times, with_applied_sources
+from tondo.training.rows.labeled_spine import read_times, with_applied_sources
 from tondo.training.rows.spine import label_column
+from tondo.training.rows.times import NO_TIME
 from tondo.training.rows.weights import WEIGHT
 
 REQUEST_ID_COLUMN = "__request_id"
