@@ -487,17 +487,23 @@ def _encode_tool_choice(choice: ToolChoice | None) -> str | Json | None:
     return format_tool_choice(choice)
 
 
+def encode_output_format(output: OutputFormat) -> Json:
+    """Converts an output format to the fields that both of OpenAI's APIs use."""
+    if output.kind == "json":
+        return {"type": "json_object"}
+    data: Json = {"type": "json_schema", "name": output.name, "schema": dict(output.schema)}
+    if output.strict is not None:
+        data["strict"] = output.strict
+    if output.description:
+        data["description"] = output.description
+    return data
+
+
 def _encode_response_format(output: OutputFormat | None) -> Json | None:
     if output is None:
         return None
-    if output.kind == "json":
-        return {"type": "json_object"}
-    json_schema: Json = {"name": output.name, "schema": output.schema}
-    if output.strict is not None:
-        json_schema["strict"] = output.strict
-    if output.description:
-        json_schema["description"] = output.description
-    return {"type": "json_schema", "json_schema": json_schema}
+    data = encode_output_format(output)
+    return data if output.kind == "json" else {"type": data.pop("type"), "json_schema": data}
 
 
 def _parse_choice(data: Json) -> Choice:

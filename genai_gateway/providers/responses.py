@@ -20,7 +20,6 @@ from tondo.genai_gateway.conversation import (
     Media,
     Message,
     Opaque,
-    OutputFormat,
     Part,
     Reasoning,
     Refusal,
@@ -62,7 +61,7 @@ from tondo.genai_gateway.providers.failures import failure_from_body
 from tondo.genai_gateway.providers.fields import FieldFilter
 from tondo.genai_gateway.providers.foreign import ProviderRules, adapt_request
 from tondo.genai_gateway.providers.identifiers import CallIds, IdentifierRule
-from tondo.genai_gateway.providers.openai import OpenAIAdapter, encode_file
+from tondo.genai_gateway.providers.openai import OpenAIAdapter, encode_file, encode_output_format
 from tondo.genai_gateway.usage_fields import extract_usage
 
 # Items that are complete without their ids.
@@ -86,7 +85,7 @@ class ResponsesAdapter(OpenAIAdapter):
         extra = dict(field_filter.extra(request.extra))
         text_config, reasoning = extra.pop("text", {}), extra.pop("reasoning", {})
         if request.output is not None:
-            text_config = {**text_config, "format": _encode_text_format(request.output)}
+            text_config = {**text_config, "format": encode_output_format(request.output)}
         if request.effort is not None:
             reasoning = {**reasoning, "effort": request.effort}
         settings: Json = {
@@ -257,17 +256,6 @@ def _encode_tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
         data["description"] = tool.description
     # This schema is strict by default; the others are not.
     return {**data, "parameters": dict(tool.parameters), "strict": bool(tool.strict)}
-
-
-def _encode_text_format(output: OutputFormat) -> Json:
-    if output.kind == "json":
-        return {"type": "json_object"}
-    json_schema: Json = {"type": "json_schema", "name": output.name, "schema": dict(output.schema)}
-    if output.strict is not None:
-        json_schema["strict"] = output.strict
-    if output.description:
-        json_schema["description"] = output.description
-    return json_schema
 
 
 def _read_item(item: Json) -> Iterator[Part]:

@@ -34,6 +34,7 @@ from tondo.genai_gateway.format_mappings import (
 from tondo.genai_gateway.reading import FieldReader
 from tondo.genai_gateway.sse import encode_data_event
 from tondo.genai_gateway.surfaces.chat import MAX_CHOICES, ChatWriter, parse_stop_sequences
+from tondo.genai_gateway.surfaces.embeddings import is_token_list
 from tondo.genai_gateway.surfaces.surface import Surface
 from tondo.genai_gateway.usage_fields import format_openai_usage
 
@@ -126,7 +127,7 @@ def _parse_prompts(fields: FieldReader) -> list[Part]:
     prompt = fields.any("prompt")
     if prompt is None:
         raise fields.missing("prompt")
-    if isinstance(prompt, str) or _is_token_list(prompt):
+    if isinstance(prompt, str) or is_token_list(prompt):
         prompt = [prompt]
     if not isinstance(prompt, list) or not prompt:
         raise fields.invalid_value_error("prompt", "a string or a list of strings", prompt)
@@ -136,13 +137,9 @@ def _parse_prompts(fields: FieldReader) -> list[Part]:
 def _read_prompt(prompt: Any, fields: FieldReader) -> Part:
     if isinstance(prompt, str):
         return Text(prompt)
-    if _is_token_list(prompt):
+    if is_token_list(prompt):
         return Opaque(OPENAI_COMPLETIONS, {"type": TOKEN_IDS, "tokens": prompt})
     raise fields.invalid_value_error("prompt", "a string or a list of strings", prompt)
-
-
-def _is_token_list(prompt: Any) -> bool:
-    return isinstance(prompt, list) and bool(prompt) and all(type(token) is int for token in prompt)
 
 
 def _drop_disabled_settings(settings: Json) -> Json:

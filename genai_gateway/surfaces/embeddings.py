@@ -51,22 +51,19 @@ def _parse_inputs(fields: FieldReader) -> tuple[str | list[int], ...]:
         raise BadRequest(
             f"too many inputs: got {len(inputs):,}, the limit is {_MAX_INPUTS:,}", "", "input"
         )
-    if all(_is_token(token) for token in inputs):
+    if is_token_list(inputs):
         return (inputs,)
     for n, value in enumerate(inputs):
-        if not (isinstance(value, str) or _is_token_list(value)):
+        if not (isinstance(value, str) or is_token_list(value)):
             raise fields.invalid_value_error(
                 f"input[{n}]", "a string or a list of token IDs", value
             )
     return tuple(inputs)
 
 
-def _is_token_list(value: Any) -> bool:
-    return isinstance(value, list) and bool(value) and all(_is_token(token) for token in value)
-
-
-def _is_token(value: Any) -> bool:
-    return isinstance(value, int) and not isinstance(value, bool)
+def is_token_list(value: Any) -> bool:
+    """Whether a prompt or an input is given as token IDs."""
+    return isinstance(value, list) and bool(value) and all(type(token) is int for token in value)
 
 
 def _encode_vector(vector: list[float] | str, as_base64: bool) -> list[float] | str:
