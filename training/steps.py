@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
 import numpy as np
@@ -34,7 +33,7 @@ from tondo.training.package.map_inputs import (
 )
 from tondo.training.package.output_matching import OutputOptions
 from tondo.training.package.package import compiler_for
-from tondo.training.package.runtimes import FILES, open_runtime
+from tondo.training.package.runtimes import open_runtime, temporary_model
 from tondo.training.progress import Progress, ProgressReporter
 from tondo.training.rows.groups import list_ranks, retrieved_mask
 from tondo.training.rows.population import scoring_grid
@@ -108,9 +107,8 @@ def _validation_scores(fitted_model: FittedModel, dataset: Dataset) -> Floats | 
     """Scores the validation rows. Returns None for retrieval, which needs a package."""
     if dataset.answer.kind == "retrieval":
         return None
-    with TemporaryDirectory() as folder:
-        Path(folder, FILES[fitted_model.framework]).write_bytes(fitted_model.model)
-        runtime = open_runtime(fitted_model.framework, Path(folder), dataset.answer)
+    with temporary_model(fitted_model.framework, fitted_model.model) as file:
+        runtime = open_runtime(fitted_model.framework, file.parent, dataset.answer)
         return runtime.predict(dataset.validate.matrix)
 
 

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import numpy as np
 import pyarrow as pa
@@ -24,7 +23,7 @@ from tondo.training.package.child import with_retries
 from tondo.training.package.columns import compute_column, input_names, output_types
 from tondo.training.package.manifest import serialize_column
 from tondo.training.package.package import compiler_for
-from tondo.training.package.runtimes import FILES, open_runtime
+from tondo.training.package.runtimes import FILES, open_runtime, temporary_model
 from tondo.training.refit import prepare_refit
 from tondo.training.rows.frame_files import Mask
 from tondo.training.scoring.retrieval import ItemRankRuntime
@@ -106,8 +105,7 @@ class Scorer:
 @contextmanager
 def open_scorer(model: FoldModel, plan: ServicePlan, parent: Path) -> Iterator[Scorer]:
     """Loads a model from a temporary folder in ``parent``."""
-    with TemporaryDirectory(dir=parent) as folder:
-        Path(folder, FILES[model.framework]).write_bytes(model.content)
-        runtime = with_retries(lambda: open_runtime(model.framework, Path(folder), model.answer))
+    with temporary_model(model.framework, model.content, parent) as file:
+        runtime = with_retries(lambda: open_runtime(model.framework, file.parent, model.answer))
         with closing(runtime):
             yield Scorer(model, plan, runtime)

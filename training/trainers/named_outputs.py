@@ -6,8 +6,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from contextvars import ContextVar
 from dataclasses import replace
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 from tondo.features.errors import BadInput
@@ -31,7 +29,7 @@ from tondo.training.package.own_code.archive import read_metadata, with_metadata
 from tondo.training.package.own_code.main import BAD_RESULT_PREFIX, default_columns, find_column
 from tondo.training.package.own_code.process import CodeFailed
 from tondo.training.package.own_code.values import compile_value_table
-from tondo.training.package.runtimes import FILES, open_runtime
+from tondo.training.package.runtimes import open_runtime, temporary_model
 from tondo.training.trainers.port import FittedModel
 
 if TYPE_CHECKING:
@@ -117,9 +115,7 @@ def _predict_sample(
     # Treat quantiles as plain values, so that the runtime is not wrapped to sort them.
     answer = dataset.answer
     answer = replace(answer, kind="values") if answer.kind == "quantiles" else answer
-    with TemporaryDirectory() as folder:
-        file = Path(folder, FILES["python"])
-        file.write_bytes(model.model)
+    with temporary_model("python", model.model) as file:
         if read_metadata(file)["class"] == "estimator:Estimator":  # it returns arrays
             return (), None, validation_split.label[rows]
         with closing(with_retries(lambda: open_runtime("python", file.parent, answer))) as runtime:

@@ -6,7 +6,6 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
 import numpy as np
@@ -49,7 +48,7 @@ from tondo.training.package.output_matching import (
     levels_warning,
 )
 from tondo.training.package.own_code.independence import check_independence
-from tondo.training.package.runtimes import FILES, Runtime, open_runtime
+from tondo.training.package.runtimes import Runtime, open_runtime, temporary_model
 from tondo.training.package.structure import read_booster
 from tondo.training.trainers.port import FittedModel
 
@@ -209,9 +208,8 @@ def _reject_reordering(match: ClassMatch | None, answer: Answer) -> ClassMatch |
 
 @contextmanager
 def _open_model(model: ExternalModel, answer: Answer) -> Iterator[Runtime]:
-    with TemporaryDirectory() as folder:
-        Path(folder, FILES[model.framework]).write_bytes(model.content)
-        yield open_runtime(model.framework, Path(folder), answer)
+    with temporary_model(model.framework, model.content) as file:
+        yield open_runtime(model.framework, file.parent, answer)
 
 
 def _predict(model: ExternalModel, answer: Answer, matrix: Matrix) -> Floats:

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import tempfile
 from abc import abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
-from pathlib import Path
 from typing import Any, ClassVar
 
 import torch
@@ -18,7 +16,7 @@ from tondo.training.dataset import TrainingRows, read_parts, read_rows
 from tondo.training.errors import TrainingError
 from tondo.training.package.answer import Answer
 from tondo.training.package.devices import CPU, training_refusal
-from tondo.training.package.runtimes import FILES
+from tondo.training.package.runtimes import temporary_model
 from tondo.training.package.runtimes.int8 import MIN_INT8_WEIGHTS, quantize_module
 from tondo.training.package.runtimes.network import Network
 from tondo.training.package.runtimes.torch import load_module
@@ -145,9 +143,7 @@ class NetworkTrainer(ResumableTrainer):
 
 def quantize_network(fitted_model: FittedModel) -> FittedModel:
     """Quantizes a network's weights to int8. Raises BadInput if no layer is large enough."""
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder) / FILES["torch"]
-        path.write_bytes(fitted_model.model)
+    with temporary_model("torch", fitted_model.model) as path:
         architecture, module = read_architecture(path), load_module(path)
     if not quantize_module(module):
         raise BadInput(

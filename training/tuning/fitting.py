@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import tempfile
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
@@ -20,7 +19,7 @@ from tondo.features.values.number_text import format_score
 from tondo.training.dataset import read_rows
 from tondo.training.definition.metrics import AnyMetric, is_higher_better
 from tondo.training.errors import TrainingError
-from tondo.training.package.runtimes import FILES, open_runtime
+from tondo.training.package.runtimes import open_runtime, temporary_model
 from tondo.training.progress import Progress
 from tondo.training.scoring.scores import in_batch_item_ranks
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
@@ -108,9 +107,8 @@ def _validation_metric(fitted_model: FittedModel, job: TrainingJob, metric: AnyM
     rows = read_rows(job.validate)
     scores, is_retrieval = fitted_model.expected, job.answer.kind == "retrieval"
     if scores is None or is_retrieval:
-        with tempfile.TemporaryDirectory() as folder:
-            (Path(folder) / FILES[fitted_model.framework]).write_bytes(fitted_model.model)
-            runtime: Any = open_runtime(fitted_model.framework, Path(folder))
+        with temporary_model(fitted_model.framework, fitted_model.model) as file:
+            runtime: Any = open_runtime(fitted_model.framework, file.parent)
         if is_retrieval:
             query, item = runtime.vectors(rows.matrix)
             scores = in_batch_item_ranks(query, item, rows.label)

@@ -5,8 +5,11 @@ from __future__ import annotations
 import gc
 import os
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from importlib.util import find_spec
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from tondo.features.errors import DamagedData, Unfinished, is_transient
 from tondo.features.system.extras import install_hint
@@ -57,6 +60,15 @@ def open_runtime(
         ) from error
     needs_sorting = answer.kind == "quantiles" and not answer.is_single
     return SortedQuantilesRuntime(runtime, answer) if needs_sorting else runtime
+
+
+@contextmanager
+def temporary_model(kind: str, content: bytes, parent: Path | None = None) -> Iterator[Path]:
+    """Yields a model's file, in a temporary folder that ``open_runtime`` can load."""
+    with TemporaryDirectory(dir=parent) as folder:
+        file = Path(folder, FILES[kind])
+        file.write_bytes(content)
+        yield file
 
 
 def check_gpu_support(kind: str, folder: Path) -> None:
@@ -141,4 +153,11 @@ def _load_shared_libraries() -> None:
         preload_library(Path(package.origin).parent / "lib" / name, mode)
 
 
-__all__ = ["FILES", "Runtime", "check_gpu_support", "open_runtime", "preload_runtime"]
+__all__ = [
+    "FILES",
+    "Runtime",
+    "check_gpu_support",
+    "open_runtime",
+    "preload_runtime",
+    "temporary_model",
+]

@@ -5,8 +5,6 @@ from __future__ import annotations
 import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -26,7 +24,7 @@ from tondo.training.package.columns import (
 from tondo.training.package.own_code.estimator import answers
 from tondo.training.package.parity import FLOAT32_TOLERANCE, max_score_difference
 from tondo.training.package.reasons import summarize_error
-from tondo.training.package.runtimes import FILES, Runtime, open_runtime
+from tondo.training.package.runtimes import Runtime, open_runtime, temporary_model
 from tondo.training.package.structure import check_structure
 from tondo.training.trainers.estimators.graph import NotConvertible
 from tondo.training.trainers.estimators.probes import Probe, ProbedColumn, generate_probes
@@ -69,11 +67,9 @@ def verify_conversion(
     predictions, and edge cases generated from ``columns``. Raises NotConvertible on a mismatch, or
     DamagedData if the converted model cannot be loaded.
     """
-    with TemporaryDirectory() as folder:
-        file = Path(folder, FILES[fitted_model.framework])
-        file.write_bytes(fitted_model.model)
+    with temporary_model(fitted_model.framework, fitted_model.model) as file:
         check_structure(fitted_model.framework, file, len(input_names(fitted_model.columns)))
-        runtime = open_runtime(fitted_model.framework, Path(folder), dataset.answer)
+        runtime = open_runtime(fitted_model.framework, file.parent, dataset.answer)
     scale = _comparison_scale(expected_scores, dataset.answer)
 
     def compare(matrix: Any, baseline: Floats, description: str) -> None:
