@@ -14,10 +14,10 @@ from typing import (
     get_args,
     get_origin,
     get_type_hints,
-    is_typeddict,
 )
 
 from pydantic import BaseModel
+from typing_extensions import is_typeddict  # typing's misses the SDKs' TypedDicts
 
 _DEPTH = 7
 _PLAIN: dict[Any, Any] = {str: "text", int: 3, float: 0.5, bool: True}

@@ -10,7 +10,7 @@ import types
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
+from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 
 import botocore.session
 import orjson
@@ -18,6 +18,7 @@ from anthropic.types.message_create_params import MessageCreateParamsBase
 from botocore.validate import validate_parameters
 from openai.types.chat.completion_create_params import CompletionCreateParamsBase
 from openai.types.responses.response_create_params import ResponseCreateParamsBase
+from typing_extensions import is_typeddict  # typing's misses the SDKs' TypedDicts
 
 from tests.support.genai_gateway.aws_frames import frame
 from tests.support.genai_gateway.gateway_world import unnamed

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, Literal, get_args, get_origin, get_type_hints, is_typeddict
+from typing import Any, Literal, get_args, get_origin, get_type_hints
 
 import botocore.session
 import pytest
@@ -16,6 +16,7 @@ from openai.types.chat import ChatCompletion, ChatCompletionChunk
 from openai.types.chat import completion_create_params as chat_params
 from openai.types.responses import Response, response_create_params
 from pydantic import BaseModel
+from typing_extensions import is_typeddict  # typing's misses the SDKs' TypedDicts
 
 from tests.support.genai_gateway.gateway_exchange import asking, exchange, said
 from tests.support.genai_gateway.gateway_world import chat
