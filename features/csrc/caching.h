@@ -47,7 +47,7 @@ static int set_expiry(PyObject *entry, Span key, PyObject *limits) {
  * replica would stop for most of a second. */
 static int untrack_tree(PyObject *object, void *types) {
     if (!PyObject_GC_IsTracked(object)) return 0;
-    int is_data = PyTuple_CheckExact(object) || PyList_CheckExact(object);
+    int is_data = PyTuple_CheckExact(object) || PyList_CheckExact(object) || PyDict_CheckExact(object);
     for (Py_ssize_t i = 0; !is_data && i < PyTuple_Size(types); i++) is_data = (PyObject *)Py_TYPE(object) == ITEM(types, i);
     if (!is_data) return 0;
     PyObject_GC_UnTrack(object);

@@ -184,10 +184,13 @@ static FinishedRow *new_row(Py_ssize_t width, int64_t begins, int64_t ends) {
     return row;
 }
 
-/* Cached lists have no cycles, so the garbage collector need not scan them. */
+/* Cached lists and maps have no cycles, so the garbage collector need not scan them. */
 static PyObject *untracked(FinishedRow *row) {
-    for (Py_ssize_t i = 0; row && i < row->ob_base.ob_size; i++)
-        if (row->values[i].type == IS_OBJECT && PyList_CheckExact(row->values[i].object)) PyObject_GC_UnTrack(row->values[i].object);
+    for (Py_ssize_t i = 0; row && i < row->ob_base.ob_size; i++) {
+        if (row->values[i].type != IS_OBJECT) continue;
+        PyObject *object = row->values[i].object;
+        if (PyList_CheckExact(object) || PyDict_CheckExact(object)) PyObject_GC_UnTrack(object);
+    }
     return (PyObject *)row;
 }
 

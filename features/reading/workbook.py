@@ -6,14 +6,14 @@ import csv
 import io
 import itertools
 import re
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from datetime import date, datetime
 from typing import Any
 
 import pyarrow as pa
-from python_calamine import CalamineError, CalamineWorkbook
+from python_calamine import CalamineError, CalamineWorkbook, MergedCellsNotSupported
 
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
@@ -92,9 +92,10 @@ class SheetRows(TextTableReader):
     def _find_hidden_cells(self) -> list[UnreadableCell | MergedCell]:
         with _open_workbook(self.file) as book:
             sheets = book.sheet_names
-            ranges = (
-                book.get_sheet_by_name(self.sheet, load_merged_cells=True).merged_cell_ranges or ()
-            )
+            ranges: Iterable[tuple[tuple[int, int], tuple[int, int]]] = ()
+            with suppress(MergedCellsNotSupported):
+                sheet = book.get_sheet_by_name(self.sheet, load_merged_cells=True)
+                ranges = sheet.merged_cell_ranges or ()
         merged_cells = (MergedCell(top, bottom, column) for (top, column), (bottom, _) in ranges)
         return [*merged_cells, *find_hidden_cells(self.file.path, sheets, self.sheet)]
 

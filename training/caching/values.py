@@ -138,7 +138,7 @@ def _load_array(path: Path) -> Any:
         return np.load(path, allow_pickle=False)
     # A copy, because steps may modify the array, and the cache may evict the file.
     array = np.load(path, mmap_mode="r", allow_pickle=False)
-    if np.isfortran(array):  # the layout affects how sums are rounded
+    if array.flags.fnc:  # the layout affects how sums are rounded
         return collect_array(array.T.shape, array.dtype, [array.T]).T
     return collect_array(array.shape, array.dtype, [array])
 

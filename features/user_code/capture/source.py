@@ -133,6 +133,7 @@ def written_methods(cls: type) -> list[FunctionType]:
         for member in map(inspect.unwrap, filter(inspect.isroutine, members))
         if isinstance(member, FunctionType)
         and member.__code__.co_qualname.split(".")[-2:-1] == [cls.__name__]
+        and member.__name__ != "__annotate__"
     ]
 
 

@@ -109,6 +109,7 @@ def test_class_probabilities_add_up_to_one(rows: int, last: list[float], total: 
     Answer("values", answer.names).check(scores)
 
 
+@pytest.mark.filterwarnings("ignore:.*logitraw. is now deprecated")
 def test_a_model_that_returns_log_odds_is_not_registered(tmp_path: Path) -> None:
     """Its order is right, so that its metrics would not tell."""
     frame = frame_of(tmp_path, lambda table: pc.greater(delay(table), 0.0))

@@ -118,7 +118,7 @@ def test_one_flipped_byte_is_refused_before_parsing(
 
 def test_a_hostile_native_file_is_refused_before_its_library_sees_it(tmp_path: Path) -> None:
     """A file that would end the process that parses it is an error with a hint."""
-    package = make_package(tmp_path / "package", {"booster": "dart"})
+    package = make_package(tmp_path / "package", {"rate_drop": 0.5})
     assert package.manifest.parity.served == "xgboost"
     (package.path / "model.ubj").write_bytes(b"{L" + (1 << 28).to_bytes(8, "big"))
     with pytest.raises(DamagedData, match=r"failed its validation: the file is truncated"):
@@ -187,7 +187,7 @@ def test_what_converts_exactly_is_served(tmp_path: Path, objective: str, served:
 
 def test_what_does_not_convert_is_served_natively(tmp_path: Path) -> None:
     """DART does not convert: XGBoost serves, the manifest says why, and no other file stays."""
-    package = make_package(tmp_path / "p", {"booster": "dart"})
+    package = make_package(tmp_path / "p", {"rate_drop": 0.5})
     assert package.manifest.parity.reason
     assert not (package.path / "model.onnx").exists()
     assert validate_in_child(package.path, package.digest).rows == 60

@@ -19,16 +19,16 @@ from tondo.features.durations import MINUTE
 
 APP = ROOT / "app"
 WITH_HINTS = (
-    *APP.glob("alerts/policy/[!_]*.py"),
-    APP / "alerts/service/automation_alerts.py",
-    APP / "alerts/service/data_alerts.py",
-    APP / "alerts/service/expected_data.py",
-    APP / "alerts/service/unchecked.py",
-    APP / "cluster/policy/reconcile.py",
-    APP / "cluster/service/loop/plane.py",
-    APP / "deployments/policy/rollout.py",
-    APP / "deployments/policy/state_machine.py",
-    APP / "deployments/service/validation.py",
+    *APP.glob("monitoring/alerts/policy/[!_]*.py"),
+    APP / "monitoring/alerts/service/automation_alerts.py",
+    APP / "monitoring/alerts/service/data_alerts.py",
+    APP / "monitoring/alerts/service/expected_data.py",
+    APP / "monitoring/alerts/service/unchecked.py",
+    APP / "cluster/lifecycle/policy/reconcile.py",
+    APP / "cluster/lifecycle/service/loop/plane.py",
+    APP / "serving/deployments/policy/rollout.py",
+    APP / "serving/deployments/policy/state_machine.py",
+    APP / "serving/deployments/service/validation.py",
 )
 
 
