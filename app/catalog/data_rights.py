@@ -41,13 +41,13 @@ _FORMER_KINDS = ("FeatureView", "RequestView", "Source")
 """Their data outlives them, and stays with their last project."""
 
 
-def project_identity(project: str, name: str = "") -> Identity:
+def project_identity(project: str) -> Identity:
     """Returns the identity of something that acts for a project, such as a schedule.
 
     Only operators can apply a resource that has no project, so that one acts as an operator.
     """
     roles = {project: Role.OWNER} if project else {ALL_PROJECTS: Role.OPERATOR}
-    return Identity(name or f"project {project}", roles, project)
+    return Identity(f"project {project}", roles, project)
 
 
 class DataRights:

@@ -155,8 +155,3 @@ class ControlledGallery(Gallery):
         alias_change = {"family": family, "alias": alias, "to": to, "expect": expect}
         arguments = {**alias_change, "actor": actor, "reason": reason}
         return move_from_data(self.commands.ask("move_alias", arguments))
-
-
-def controlled_gallery(platform: Platform, commands: Control) -> Gallery:
-    """Returns a model registry for jobs, which must write through the control plane."""
-    return ControlledGallery(platform, commands)

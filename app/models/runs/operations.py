@@ -114,7 +114,7 @@ class Training(Request):
     ] = []
     in_job: Annotated[bool, doc("The caller will train in its own process."), Internal()] = False
 
-    def to_run_request(self, family: str, project: Path | None, actor: str = "") -> RunRequest:
+    def to_run_request(self, family: str, project: Path | None) -> RunRequest:
         """Converts this request to a RunRequest. Raises Usage for invalid options.
 
         ``family`` is the family's name as stored in the catalog.
@@ -130,7 +130,6 @@ class Training(Request):
                 project=project,
                 promote=self.promote,
                 why=self.why or (BACKTEST_REASON if self.backtest else ""),
-                by=actor,
                 first=self.first,
                 last=self.last,
                 sample=self.sample,

@@ -74,14 +74,13 @@ def join_in_small_tasks(
     spine: pa.Table,
     time_column: str,
     *,
-    may_use_cluster: bool = True,
     waits_for_erasures: bool = True,
 ) -> pa.Table:
     """Joins features onto a spine that fits in memory, without loading whole sources.
 
     A large join runs on the cluster if there is one, and otherwise one small task at a time.
     """
-    cluster, lake = platform.cluster() if may_use_cluster else None, platform.lake()
+    cluster, lake = platform.cluster(), platform.lake()
     if not spine.num_rows:  # needs no events
         return join_table(plan, lake, spine, time_column=time_column)
     if waits_for_erasures:

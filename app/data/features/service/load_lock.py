@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, nullcontext
 
 from tondo.app.governance.quotas import StorageQuota
 from tondo.app.installation.home import Home
@@ -11,18 +10,14 @@ from tondo.features.definitions.sources import Source
 from tondo.features.system.file_locks import file_lock
 
 
-@contextmanager
-def project_ingest_lock(quota: StorageQuota) -> Iterator[None]:
+def project_ingest_lock(quota: StorageQuota) -> AbstractContextManager[object]:
     """Serializes a project's loads. Hold this lock from the quota check until the commit."""
-    with _file_lock(quota.platform.home, quota.project) if quota.quotas else nullcontext():
-        yield
+    return _file_lock(quota.platform.home, quota.project) if quota.quotas else nullcontext()
 
 
-@contextmanager
-def table_ingest_lock(home: Home, source: Source) -> Iterator[None]:
+def table_ingest_lock(home: Home, source: Source) -> AbstractContextManager[object]:
     """Serializes loads into a source's table, so that each is compared with those before it."""
-    with _file_lock(home, f"@{source.table}"):
-        yield
+    return _file_lock(home, f"@{source.table}")
 
 
 def _file_lock(home: Home, name: str) -> AbstractContextManager[object]:

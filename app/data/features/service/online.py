@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 import threading
 from collections import defaultdict
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, replace
 from functools import partial
@@ -43,7 +43,6 @@ from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
 from tondo.features.offline.joining.snapshots import resolve_snapshots
 from tondo.features.offline.joining.staged_join import StageRunner
-from tondo.features.offline.lake import Lake
 from tondo.features.online import Served
 from tondo.features.online.freshness import Freshness
 from tondo.features.online.lake_reads import LakeReads
@@ -71,7 +70,7 @@ _LOCAL_STREAMS_LOCK = threading.Lock()
 def materialize(
     platform: Platform,
     view: FeatureView,
-    cut: int,
+    cutoff: int,
     advance: ProgressCallback,
     *,
     full: bool = False,
@@ -96,18 +95,54 @@ def materialize(
         materialization_lock(platform.home, view, "materialize") as scratch,
         guard_move(platform, store, online_id),
     ):
-        return _materialize(
-            platform,
-            store,
+        previous_versions = store.versions(online_id)[:1]
+        cluster = platform.cluster()
+        sources = with_joined_sources([view.source])
+        if cluster is None:
+            for source in sources:
+                _flush_stream_locally(platform, source)
+            start_heads = partial(_start_heads_locally, platform, view.source)
+        else:
+            actors = ActorCaller(platform, cluster)
+            watermarks = [_flush_stream(actors, source) for source in sources]
+            watermark = min((time for time in watermarks if time is not None), default=cutoff)
+            if cutoff <= platform.clock.now():
+                cutoff = min(cutoff, watermark)
+            start_heads = partial(_start_heads_on_cluster, actors, view)
+        report = materialize_view(
             view,
-            cut,
-            advance,
-            scratch,
-            online_id,
-            approve,
+            platform.lake(),
+            store,
+            cutoff,
+            now=platform.clock.now(),
+            start_heads=start_heads,
+            progress=advance,
+            run=None if cluster is None else _ray_runner(cluster, view, advance),
+            scratch=scratch if cluster is None else platform.exchange() or scratch,
             full=full,
+            online_id=online_id,
             may_empty=may_empty,
+            approve=approve,
         )
+    version = report.version
+    later_versions = [
+        each.number for each in previous_versions if cutoff < each.cut and not version.partitions
+    ]
+    result: MaterializeResult = {
+        "view": version.view,
+        "version": version.number,
+        "cut": cutoff,
+        "keys": report.keys,
+    }
+    if report.updated_keys is not None:
+        result["updatedKeys"] = report.updated_keys
+    if report.full_load_reason:
+        result["fullLoadReason"] = report.full_load_reason
+    if later_versions:
+        result["earlierThan"] = later_versions[0]
+    if report.left_out:
+        result["leftOut"] = report.left_out
+    return with_findings(result, report.remarks)
 
 
 @contextmanager
@@ -132,69 +167,6 @@ def materialization_lock(home: Home, view: FeatureView, purpose: str) -> Iterato
     finally:
         shutil.rmtree(scratch, ignore_errors=True)
         lock.release()
-
-
-def _materialize(
-    platform: Platform,
-    store: OnlineStore,
-    view: FeatureView,
-    cutoff: int,
-    on_progress: ProgressCallback,
-    scratch: Path,
-    online_id: str,
-    approve: ApproveCallback | None,
-    *,
-    full: bool,
-    may_empty: bool,
-) -> MaterializeResult:
-    previous_versions = store.versions(online_id)[:1]
-    cluster = platform.cluster()
-    sources = with_joined_sources([view.source])
-    if cluster is None:
-        for source in sources:
-            _flush_stream_locally(platform, source)
-        start_heads = partial(_start_heads_locally, platform, view.source)
-    else:
-        actors = ActorCaller(platform, cluster)
-        watermarks = [_flush_stream(actors, source) for source in sources]
-        watermark = min((time for time in watermarks if time is not None), default=cutoff)
-        if cutoff <= platform.clock.now():
-            cutoff = min(cutoff, watermark)
-        start_heads = partial(_start_heads_on_cluster, actors, view)
-    report = materialize_view(
-        view,
-        platform.lake(),
-        store,
-        cutoff,
-        now=platform.clock.now(),
-        start_heads=start_heads,
-        progress=on_progress,
-        run=None if cluster is None else _ray_runner(cluster, view, on_progress),
-        scratch=scratch if cluster is None else platform.exchange() or scratch,
-        full=full,
-        online_id=online_id,
-        may_empty=may_empty,
-        approve=approve,
-    )
-    version = report.version
-    later_versions = [
-        each.number for each in previous_versions if cutoff < each.cut and not version.partitions
-    ]
-    result: MaterializeResult = {
-        "view": version.view,
-        "version": version.number,
-        "cut": cutoff,
-        "keys": report.keys,
-    }
-    if report.updated_keys is not None:
-        result["updatedKeys"] = report.updated_keys
-    if report.full_load_reason:
-        result["fullLoadReason"] = report.full_load_reason
-    if later_versions:
-        result["earlierThan"] = later_versions[0]
-    if report.left_out:
-        result["leftOut"] = report.left_out
-    return with_findings(result, report.remarks)
 
 
 def _ray_runner(cluster: Cluster, view: FeatureView, on_progress: ProgressCallback) -> StageRunner:
@@ -292,9 +264,8 @@ def _online_values(shape: RequestShape, served_row: Served) -> OnlineValues:
     return result
 
 
-def unmaterialized_views(online_store: OnlineStore, plan: ServicePlan) -> list[str]:
+def unmaterialized_views(store: OnlineStore, plan: ServicePlan) -> list[str]:
     """Lists a service's views that have no online version. Returns [] if the store is down."""
-    store = online_store
     views = {view.view.name: view_id(view.view) for view in plan.views}
     with suppress(Unavailable):
         return [name for name, version in views.items() if not store.versions(version)]
@@ -306,20 +277,13 @@ def stale_service_warnings(platform: Platform, service: str) -> list[Finding]:
     library, warnings = platform.library(), list[Finding]()
     with suppress(NotFound, Unavailable):  # a model may outlive its service; the store may be down
         views = {view_id(each.view): each.view for each in resolve(library, service).views}
-        for view in views.values():
-            warnings += stale_view_warnings(platform, library, view, platform.lake)
+        events = NewestEvents(platform.home.run / "newest-events", platform.lake)
+        for name, view in views.items():
+            for version in platform.online().versions(name)[:1]:
+                warnings += stale_data_warnings(
+                    library, view, events, version, platform.clock.now()
+                )
     return warnings
-
-
-def stale_view_warnings(
-    platform: OnlineStores, library: Library, view: FeatureView, open_lake: Callable[[], Lake]
-) -> list[Finding]:
-    """Warns if an online view's data is older than its windows."""
-    versions = platform.online().versions(view_id(view))
-    if not versions:
-        return []
-    events = NewestEvents(platform.home.run / "newest-events", open_lake)
-    return stale_data_warnings(library, view, events, versions[0], platform.clock.now())
 
 
 def flush_to_lake(platform: Installation, library: Library) -> dict[str, int]:

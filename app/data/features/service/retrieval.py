@@ -407,13 +407,6 @@ def _label_origin(options: JoinOptions) -> RowLineage:
     return RowLineage(label.source.table, {name: name for name in label.on} | value)
 
 
-def list_sets(home: Home) -> list[TrainingSetRecord]:
-    """Lists all training sets, newest first."""
-    return [
-        training_set_record(training_set) for training_set in list_training_sets(home.training_sets)
-    ]
-
-
 def find_set(home: Home, set_id: str) -> TrainingSet:
     """Finds a training set by id or id prefix. Raises NotFound, or BadInput if ambiguous."""
     all_sets = list_training_sets(home.training_sets)

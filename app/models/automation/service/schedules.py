@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
@@ -48,7 +47,6 @@ from tondo.features.offline.freshness import last_row_change
 from tondo.training.gallery import Gallery, read_reference
 
 StartJobCallback = Callable[[RunRequest], None]
-_log = logging.getLogger("tondo.control")
 
 
 @dataclass(frozen=True, slots=True)

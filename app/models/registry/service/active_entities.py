@@ -15,6 +15,7 @@ from tondo.app.data.features import check_derived_table
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.operations.project_lookup import family_project
 from tondo.app.projects.apply import check_source_readable
 from tondo.features.batch.timeline import format_time
 from tondo.features.definitions.decoding import from_data
@@ -129,10 +130,8 @@ def _open_source(
     platform: MetadataAndLake, caller: Identity, version: ModelVersion, name: str, table: str
 ) -> Source:
     """Finds an applied source, and checks that the caller may read it and that it is usable."""
-    with platform.catalog() as catalog:
-        family = catalog.find("ModelFamily", version.family)
     # The family's project comes first, because stored names vary between installations.
-    project = family.resource.project if family else ""
+    project = family_project(platform, version.family)
     stored_name = platform.names("Source").find_stored_name(project, "Source", name)
     sources = platform.library().sources()
     matches = [each for each in sources if each.name == stored_name] or [

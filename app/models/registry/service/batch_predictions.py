@@ -49,6 +49,7 @@ from tondo.app.models.registry.service.batch_features import (
     batch_deadline,
     frozen_view_warnings,
 )
+from tondo.app.operations.project_lookup import family_project
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.side_tables import locate_plan
 from tondo.features.findings import Finding
@@ -118,21 +119,19 @@ def predict_rows(
     table is reserved, already contains this run's predictions, or would exceed the quota.
     """
     if isinstance(spine, str) and is_lake_table(spine):
-        with platform.catalog() as catalog:
-            reading_project = _output_project(catalog, project, version.family)
+        reading_project = _output_project(platform, project, version.family)
         spine = _resolve_table_name(platform, project, spine)
         spine = resolve_batch_table(platform, reading_project, spine) or spine
     write_predictions = partial(
-        _write_predictions, platform, version, spine, time_column, run, advance, k
+        _write_predictions, platform, version, spine, time_column, run, advance, k, format, part
     )
     if not is_lake_table(out):
-        return write_predictions(format, part, out, project)
-    with platform.catalog() as catalog:
-        project = _output_project(catalog, project, version.family)
+        return write_predictions(out, project)
+    project = _output_project(platform, project, version.family)
     with audit_failures(platform, "", version.name, "predict", f"out={out}, run={run}"):
         table = predictions_table(platform, project, _resolve_table_name(platform, project, out))
     with audit_attempt(platform, "", version.name, "predict", f"out={table}, run={run}"):
-        result = write_predictions(format, part, table, project)
+        result = write_predictions(table, project)
     if table != out:
         result = with_findings(
             result,
@@ -147,12 +146,11 @@ def predict_rows(
     return result
 
 
-def _output_project(catalog: Catalog, project: str, family: str) -> str:
+def _output_project(platform: MetadataStores, project: str, family: str) -> str:
     """Returns the caller's project if it exists, or else the model's project."""
-    if catalog.find("Project", project) is not None:
-        return project
-    stored_family = catalog.find("ModelFamily", family)
-    return "" if stored_family is None else stored_family.resource.project
+    with platform.catalog() as catalog:
+        exists = catalog.find("Project", project) is not None
+    return project if exists else family_project(platform, family)
 
 
 def _resolve_table_name(platform: MetadataStores, project: str, table: str) -> str:

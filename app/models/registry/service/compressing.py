@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 from dataclasses import replace
-from functools import partial
 
 import pyarrow as pa
 
@@ -25,7 +24,6 @@ from tondo.app.models.runs import (
     TrainingResult,
     compatible_versions,
     hold_run_lock,
-    in_process_trainer,
     logged_features,
     new_run_id,
 )
@@ -37,8 +35,6 @@ from tondo.training.gallery import ModelVersion, check_not_pruned
 from tondo.training.package import load_package
 from tondo.training.provenance import CodeState
 from tondo.training.run_inputs import RunInputs
-from tondo.training.steps import RunContext
-from tondo.training.trainers.port import LazyTrainer
 
 _MAX_SERVED_ROWS = 200_000
 _DEFAULT_MAX_LOSS = 0.005
@@ -72,13 +68,8 @@ def compress(
     loss_limit = abs(version.primary or 0.0) * _DEFAULT_MAX_LOSS if max_loss is None else max_loss
     advance("load inputs", 0, 0)
     with restore_run_inputs(platform, version) as run:
-        model = on_cpu(run.model)
-        context = RunContext(
-            model,
-            run.frame,
-            run.folder.name,
-            run.folder,
-            LazyTrainer(partial(in_process_trainer, model)),  # a worker takes longer to start
+        context = run.context(
+            on_cpu(run.model),
             platform.clock,
             lambda progress: advance(progress.step, progress.done, progress.total),
         )

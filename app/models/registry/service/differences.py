@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 from typing import TYPE_CHECKING
 
 from tondo.app.errors import BadInput
 from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.models.registry.results import ModelDifference
 from tondo.app.models.registry.service.rebuild import restore_run_inputs
-from tondo.app.models.runs import create_pinned_join, in_process_trainer
+from tondo.app.models.runs import create_pinned_join
 from tondo.features.offline.join import create_local_join
 from tondo.features.system.progress import ProgressCallback
 from tondo.training import steps
@@ -25,8 +24,6 @@ from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
 from tondo.training.scoring.metrics import Outcomes, measure
 from tondo.training.scoring.paired import row_times, with_entities
-from tondo.training.steps import RunContext
-from tondo.training.trainers.port import LazyTrainer
 
 if TYPE_CHECKING:
     from tondo.training.artifacts import ArtifactStore
@@ -59,17 +56,7 @@ def measure_difference(
         )
     advance("load test rows", 0, 0)
     with restore_run_inputs(platform, newer) as run:
-        trainer = LazyTrainer(partial(in_process_trainer, run.model))
-        context = RunContext(
-            run.model,
-            run.frame,
-            run.folder.name,
-            run.folder,
-            trainer,
-            platform.clock,
-            _ignore_progress,
-        )
-        dataset = (run.model.prepare or steps.prepare)(context)
+        dataset = (run.model.prepare or steps.prepare)(run.context(run.model, platform.clock))
         test_split = dataset.test
         older_package = packages[older.name]
         output_spec = packages[newer.name].manifest.answer
@@ -117,7 +104,3 @@ def _paired_result(
 def _load_version_package(artifacts: ArtifactStore, version: ModelVersion) -> Package:
     check_not_pruned(version)
     return load_package(artifacts.path(version.digest), version.digest).held_out()
-
-
-def _ignore_progress(_: object) -> None:
-    """Ignores progress updates, since preparing rows is quick."""

@@ -14,7 +14,7 @@ from tondo.app.catalog.clearance import Gatekeeper
 from tondo.app.catalog.model_versions import find_version_to_use
 from tondo.app.catalog.run_status import has_active_run
 from tondo.app.catalog.specs import CHAMPION
-from tondo.app.control.client import control, controlled_gallery
+from tondo.app.control.client import ControlledGallery, control
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
@@ -203,7 +203,7 @@ def import_version(
             for name, _ in _artifact_digests(exported_version):
                 platform.artifacts().put(folder / name)
     with control(platform, "tondo models import") as control_service:
-        gallery = controlled_gallery(platform, control_service)
+        gallery = ControlledGallery(platform, control_service)
         version = gallery.create(_build_imported_version(exported_version, bundle))
         if version.pruned_at is not None:
             gallery.restore(family, version.version, actor=whoami())

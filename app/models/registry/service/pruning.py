@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache, partial
-from itertools import islice
+from itertools import batched, islice
 from typing import Any
 
 from tondo.app.catalog.production import without_drafts
 from tondo.app.catalog.run_phases import ACTIVE_PHASES
 from tondo.app.catalog.specs import SPEC_TYPES, DeploymentSpec
-from tondo.app.control.client import control, controlled_gallery
+from tondo.app.control.client import ControlledGallery, control
 from tondo.app.data.features import logged_version_filter
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
@@ -139,9 +139,9 @@ def prune(platform: Platform, plan: PruningPlan, caller: str) -> int:
         if not find_usage(version := candidate.version)
     ]
     with control(platform, caller) as control_service:
-        gallery = controlled_gallery(platform, control_service)
-        for start in range(0, len(names), _BATCH_SIZE):
-            gallery.prune(names[start : start + _BATCH_SIZE], actor=whoami())
+        gallery = ControlledGallery(platform, control_service)
+        for batch in batched(names, _BATCH_SIZE, strict=False):
+            gallery.prune(batch, actor=whoami())
     artifacts, freed_bytes = platform.artifacts(), 0
     # Copying a home resets file times, so require an age of at most one day.
     cutoff = max(plan.before, platform.clock.now() - DAY)

@@ -10,9 +10,10 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
-from tondo.app.control.client import control, controlled_gallery
+from tondo.app.control.client import ControlledGallery, control
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
@@ -23,6 +24,7 @@ from tondo.app.models.registry.results import RebuiltModel
 from tondo.app.models.runs import (
     SERVED_FEATURES_FILE,
     create_trainer,
+    in_process_trainer,
     load_recommender,
     locate_user_errors,
     model_file,
@@ -42,6 +44,7 @@ from tondo.features.offline.join import create_local_join
 from tondo.features.offline.training_set import load_training_set
 from tondo.features.offline.training_set import rebuild_training_set as rebuild_set
 from tondo.features.reading.files import file_digest
+from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.project_folders import find_import_roots
 from tondo.training.candidates.resolution import ranker_plan
@@ -57,12 +60,15 @@ from tondo.training.package.parity import RECORDED_TOLERANCE
 from tondo.training.package.runtimes import FILES
 from tondo.training.package.samples import recorded_scores
 from tondo.training.package.validation import difference_from_recorded
+from tondo.training.progress import ProgressReporter, ignore_progress
 from tondo.training.provenance import CodeState, folder_digest, library_versions
 from tondo.training.refit import refit_on_all_rows
 from tondo.training.run import RunPorts, run_steps
 from tondo.training.run_inputs import RunInputs
+from tondo.training.steps import RunContext
 from tondo.training.trainers.estimators.opaque import reuse_fallback_reason, trust_probes
 from tondo.training.trainers.named_outputs import rebuild_mode
+from tondo.training.trainers.port import LazyTrainer
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -74,6 +80,13 @@ class RecordedRun:
     frame: TrainingFrame
     folder: Path
     service: ServicePlan
+
+    def context(
+        self, model: CanvasModel, clock: Clock, report: ProgressReporter = ignore_progress
+    ) -> RunContext:
+        """Returns a context that trains in this process, since a worker takes longer to start."""
+        trainer = LazyTrainer(partial(in_process_trainer, model))
+        return RunContext(model, self.frame, self.folder.name, self.folder, trainer, clock, report)
 
 
 @contextmanager
@@ -306,7 +319,7 @@ def rebuild(platform: Platform, version: ModelVersion, advance: ProgressCallback
         ports.artifacts.put(package.path)
     if version.pruned_at is not None:
         with control(platform, "tondo models rebuild") as control_service:
-            gallery = controlled_gallery(platform, control_service)
+            gallery = ControlledGallery(platform, control_service)
             gallery.restore(version.family, version.version, actor=whoami())
     return {"version": version.name, "digest": version.digest, "restored": was_lost}
 

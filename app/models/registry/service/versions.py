@@ -13,7 +13,7 @@ from tondo.app.catalog.model_versions import find_version, overall_test_metrics
 from tondo.app.catalog.production import is_draft
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.catalog.store import Catalog
-from tondo.app.control.client import control
+from tondo.app.control.client import ControlledGallery, control
 from tondo.app.errors import BadInput, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
@@ -244,14 +244,9 @@ def update_labels(
     with platform.gallery() as gallery:
         version = find_version(gallery, reference)
     with control(platform, who) as control_service:
-        arguments = {
-            "family": version.family,
-            "version": version.version,
-            "labels": dict(labels),
-            "actor": whoami(),
-        }
-        data = control_service.ask("label_version", arguments)
-    return {"version": version.name, "labels": data["labels"]}
+        writer = ControlledGallery(platform, control_service)
+        version = writer.label(version.family, version.version, labels, actor=whoami())
+    return {"version": version.name, "labels": dict(version.labels)}
 
 
 def alias_history_rows(history: Sequence[AliasMove]) -> list[ListedAliasMove]:

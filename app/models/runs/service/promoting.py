@@ -10,7 +10,7 @@ from typing import Any
 from tondo.app.catalog.clearance import Clearance, Gatekeeper
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.catalog.version_checks import VersionCheck
-from tondo.app.control.client import Control, controlled_gallery
+from tondo.app.control.client import Control, ControlledGallery
 from tondo.app.errors import Cancelled, Conflict, TondoError, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
@@ -134,7 +134,7 @@ class Promotion:
     def _move(self, holder: int | None, reason: str) -> AliasMove:
         family, number = self.version.family, self.version.version
         with self.connect() as commands:
-            return controlled_gallery(self.platform, commands).move_alias(
+            return ControlledGallery(self.platform, commands).move_alias(
                 family, self.alias, number, holder, actor=self.actor, reason=reason
             )
 

@@ -19,7 +19,7 @@ from tondo.app.catalog.run_phases import CANCELLED, FAILED, RUNNING, SUCCEEDED, 
 from tondo.app.catalog.run_status import build_run_status, failure_detail
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.catalog.version_checks import CHECK_KEY, VersionCheck
-from tondo.app.control.client import Control, controlled_gallery
+from tondo.app.control.client import Control, ControlledGallery
 from tondo.app.data.features import (
     derived_sources_of_table,
     derived_table_warnings,
@@ -294,7 +294,7 @@ class Run:
     def _train_on_delayed_labels(self) -> TrainingResult:
         """Computes the labels first, because they determine the periods of a rolling split."""
         row_source = self._row_source
-        version = self._find_champion(controlled_gallery(self.platform, self.commands))
+        version = self._find_champion(ControlledGallery(self.platform, self.commands))
         champion = None if version is None else self._load_package(version)
         if self.model.candidates:
             model, spine, recommender = read_pairs(row_source, champion, self.request.as_of)
@@ -320,7 +320,7 @@ class Run:
         return load_package(self.platform.artifacts().path(version.digest), version.digest)
 
     def _train_and_evaluate(self) -> TrainingResult:
-        gallery = controlled_gallery(self.platform, self.commands)
+        gallery = ControlledGallery(self.platform, self.commands)
         ports = self._build_ports(gallery)
         champion = self.champion if self.recommender else self._find_champion(gallery)
         model, inputs = self.model, self._build_inputs(gallery, champion)

@@ -65,6 +65,7 @@ from tondo.app.models.runs.service.runs import load_training_result, record_run
 from tondo.app.models.runs.service.trainers import with_import_metadata
 from tondo.app.models.runs.service.training_quota import check_training_quota, training_slot
 from tondo.app.models.runs.service.training_slots import admission_lock
+from tondo.app.operations.project_lookup import family_project
 from tondo.app.projects.apply import load_model, parse_training_settings
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.project_folders import model_files
@@ -170,12 +171,10 @@ def _identity_env_vars(platform: MetadataStores, request: RunRequest) -> dict[st
     """Returns environment variables that give the model's code the requester's identity."""
     if platform.settings.http.api == "off":  # then there are no teams, and no API to call
         return {}
-    with platform.catalog() as catalog:
-        family = catalog.find("ModelFamily", request.family)
     identity = (
         Identity(request.by, {}) if request.by.startswith(AUTOMATION_PREFIXES) else caller.get()
     )
-    submitter = resolve_submitter(platform, identity, family.resource.project if family else "")
+    submitter = resolve_submitter(platform, identity, family_project(platform, request.family))
     return submitter_variables(submitter and replace(submitter, job=job_id_for_run(request.run_id)))
 
 

@@ -7,7 +7,7 @@ from functools import partial
 
 import pyarrow.parquet as pq
 
-from tondo.app.control.client import controlled_gallery
+from tondo.app.control.client import ControlledGallery
 from tondo.app.models.runs.results import TrainingResult
 from tondo.app.models.runs.service.checking.run import CheckRun
 from tondo.app.models.runs.service.language.evaluation import Evaluator, create_scorer
@@ -34,7 +34,7 @@ class LanguageCheckRun(CheckRun):
 
     def _train_and_evaluate(self) -> TrainingResult:
         model, platform, source = self.model, self.platform, self._row_source
-        gallery, sets = controlled_gallery(platform, self.commands), platform.home.training_sets
+        gallery, sets = ControlledGallery(platform, self.commands), platform.home.training_sets
         frame = source.build_frames(source.resolve_plans(), None, gallery)[model.service]
         if hold := self._label_hold(frame):
             return self._conclude(hold, hold, has_rows=False)

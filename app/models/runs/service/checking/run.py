@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from tondo.app.catalog.version_checks import CHECK_KEY
-from tondo.app.control.client import controlled_gallery
+from tondo.app.control.client import ControlledGallery
 from tondo.app.errors import NotFound
 from tondo.app.installation.cluster import connect
 from tondo.app.models.runs.results import TrainingResult
@@ -88,7 +88,7 @@ class CheckRun(Run):
 
     def _train_and_evaluate(self) -> TrainingResult:
         model, version = self.model, self._version
-        gallery = controlled_gallery(self.platform, self.commands)
+        gallery = ControlledGallery(self.platform, self.commands)
         inputs = self._with_comparison_rows(self._build_inputs(gallery, self._predecessor))
         if hold := self._label_hold(frame_for_service(model.service, inputs.frames, inputs.plans)):
             return self._conclude(hold, hold, has_rows=False)

@@ -16,7 +16,7 @@ import pyarrow.parquet as pq
 
 from tondo.app.catalog.model_versions import overall_test_metrics
 from tondo.app.catalog.specs import CHAMPION
-from tondo.app.control.client import controlled_gallery
+from tondo.app.control.client import ControlledGallery
 from tondo.app.data.features import unmaterialized_views
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.models.runs.results import TrainingResult
@@ -82,7 +82,7 @@ class LanguageRun(Run):
         return Run._execute(self)
 
     def _train_and_evaluate(self) -> TrainingResult:
-        model, gallery = self.model, controlled_gallery(self.platform, self.commands)
+        model, gallery = self.model, ControlledGallery(self.platform, self.commands)
         settings, plans = (
             language_settings(model.family, model.parameters),
             self._row_source.resolve_plans(),
@@ -193,7 +193,7 @@ class LanguageRun(Run):
         remarks: Sequence[Finding],
     ) -> TrainingResult:
         model, platform = self.model, self.platform
-        gallery = controlled_gallery(platform, self.commands)
+        gallery = ControlledGallery(platform, self.commands)
         self._report_progress(Progress("evaluate"))
         generated_count = language_settings(model.family, model.parameters).generated_rows
         evaluator = Evaluator(model, rows, generated_count, create_scorer(model, self.cluster))
