@@ -16,8 +16,9 @@ if TYPE_CHECKING:
     from tondo.features.definitions.views import FeatureView
     from tondo.features.user_code.store import CodeStore
     from tondo.training.artifacts import ArtifactStore
-    from tondo.training.gallery import Gallery
+    from tondo.training.gallery import Gallery, ModelVersion
     from tondo.training.gallery.sql import SqlGallery
+    from tondo.training.package import Package
 
 
 class MetadataStores(Installation):
@@ -75,6 +76,19 @@ class MetadataStores(Installation):
         from tondo.training.artifacts import LocalArtifacts
 
         return LocalArtifacts(self.home.artifacts)
+
+    def package(self, digest: str) -> Package:
+        """Loads a model package from the artifact store. Raises NotFound or DamagedData."""
+        from tondo.training.package import load_package
+
+        return load_package(self.artifacts().path(digest), digest)
+
+    def find_version(self, reference: str) -> ModelVersion:
+        """Resolves a ``FAMILY[:VERSION|@ALIAS]`` reference. Raises BadInput or NotFound."""
+        from tondo.app.catalog.model_versions import find_version
+
+        with self.gallery() as gallery:
+            return find_version(gallery, reference)
 
     def code_store(self) -> CodeStore:
         """Opens the store of code bundles."""

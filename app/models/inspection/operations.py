@@ -8,9 +8,7 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from tondo.app.access.roles import Identity, Role
-from tondo.app.catalog.model_versions import find_version
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.inspection.results import ComparedRuns, VersionEvaluation, WrittenTestRows
 from tondo.app.models.inspection.service import tables
 from tondo.app.models.inspection.service.comparing import compare_holdouts
@@ -26,7 +24,6 @@ from tondo.app.operations.reading import name_data, returns_data
 from tondo.app.operations.requests import OutputType
 from tondo.features.offline.outputs import write_tables
 from tondo.features.system.progress import ProgressCallback
-from tondo.training.gallery import ModelVersion
 
 
 class HoldoutRequest(Request):
@@ -47,7 +44,7 @@ class OtherVersions(Request):
 @operation("GET", "/models/{reference}/evaluation", Role.VIEWER, python="_evaluation(reference)")
 def evaluation(platform: Platform, reference: str) -> VersionEvaluation:
     """Returns a version's feature importances, and its test metrics by segment."""
-    return describe_evaluation(platform, _find_version(platform, reference))
+    return describe_evaluation(platform, platform.find_version(reference))
 
 
 @operation(
@@ -68,7 +65,7 @@ def write_test_rows(
 ) -> WrittenTestRows:
     """Writes the predictions, explanations or model inputs of a version's test rows to a file."""
     advance(request.content, 0, 0)
-    version, unit = _find_version(platform, reference), ""
+    version, unit = platform.find_version(reference), ""
     holdout = load_holdout(platform, who, version)
     if request.content == "predictions":
         table = tables.tabulate_predictions(holdout)
@@ -103,12 +100,7 @@ def compare_runs(
     for other in request.others:
         check_caller(platform, who, Role.DEVELOPER, Scope.EVERYWHERE, {"reference": other})
     advance("score test rows", 0, 0)
-    versions = [_find_version(platform, each) for each in (reference, *request.others)]
+    versions = [platform.find_version(each) for each in (reference, *request.others)]
     holdouts = [load_holdout(platform, who, version) for version in versions]
     metric = load_custom_metric(platform, versions[0])
     return {"runs": compare_holdouts(holdouts, platform.home.training_sets, metric)}
-
-
-def _find_version(platform: MetadataStores, reference: str) -> ModelVersion:
-    with platform.gallery() as gallery:
-        return find_version(gallery, reference)

@@ -12,7 +12,6 @@ from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.model_versions import check_family, find_version, find_version_to_use
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.registry.results import (
     AliasAtTime,
     BatchPredictionResult,
@@ -67,7 +66,6 @@ from tondo.app.times import parse_as_of, parse_time
 from tondo.features.durations import parse_duration
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.evaluation_page import Costs
-from tondo.training.gallery import ModelVersion
 from tondo.training.trainers.estimators.pickled import is_pickle
 
 _API_ACTOR = "the control API"
@@ -258,9 +256,7 @@ def lineage(platform: Platform, reference: Version) -> ModelLineage:
 )
 def compare(platform: Platform, reference: Version, other: Version) -> list[ComparedModelMetric]:
     """Returns the metrics of two versions side by side."""
-    with platform.gallery() as gallery:
-        first_version, second_version = (find_version(gallery, ref) for ref in (reference, other))
-    return models.compare_metrics(first_version, second_version)
+    return models.compare_metrics(platform.find_version(reference), platform.find_version(other))
 
 
 @operation(
@@ -278,7 +274,7 @@ def difference(
     ``low`` and ``high`` bound the 95% interval of the difference. ``mayBeChance`` is true if the
     difference is not significant.
     """
-    versions = _resolve_version(platform, reference), _resolve_version(platform, other)
+    versions = platform.find_version(reference), platform.find_version(other)
     return measure_difference(platform, *versions, advance)
 
 
@@ -343,7 +339,7 @@ def report(
         out, costs = Path(folder) / "report.html", Costs(false_alarm, miss)
         return Page(
             models.write_evaluation_page(
-                platform, _resolve_version(platform, reference), out, costs
+                platform, platform.find_version(reference), out, costs
             ).read_text()
         )
 
@@ -395,7 +391,7 @@ def predict_rows(
 @operation("POST", "/models/{reference}/rebuild", Role.DEVELOPER, python="rebuild(reference)")
 def rebuild(platform: Platform, reference: Version, advance: ProgressCallback) -> RebuiltModel:
     """Retrains a version from its recorded inputs and checks that the package is identical."""
-    return rebuild_version(platform, _resolve_version(platform, reference), advance)
+    return rebuild_version(platform, platform.find_version(reference), advance)
 
 
 @operation(
@@ -408,7 +404,7 @@ def compress(
     platform: Platform, reference: Version, request: Compression, advance: ProgressCallback
 ) -> CompressionResult:
     """Evaluates compressed variants of a version and selects the cheapest acceptable one."""
-    version = _resolve_version(platform, reference)
+    version = platform.find_version(reference)
     return compress_version(platform, version, request.max_loss, request.register_it, advance)
 
 
@@ -495,8 +491,3 @@ def import_model(
         learned_until=parse_as_of(request.learned_until) if request.learned_until else None,
     )
     return import_file(platform, who, run_request, request.trust, advance)
-
-
-def _resolve_version(platform: MetadataStores, reference: str) -> ModelVersion:
-    with platform.gallery() as gallery:
-        return find_version(gallery, reference)

@@ -35,7 +35,7 @@ from tondo.training.dataset import label_values
 from tondo.training.definition.kinds import OUTPUT_KINDS
 from tondo.training.evaluation_page.results import PageNumbers
 from tondo.training.gallery import ModelVersion, check_not_pruned
-from tondo.training.package import Package, load_package
+from tondo.training.package import Package
 from tondo.training.package.answer import Answer
 from tondo.training.rows.frame_files import read_selected_rows
 from tondo.training.rows.groups import group_ids, retrieved_mask
@@ -114,7 +114,7 @@ def load_holdout(platform: MetadataAndLake, caller: Identity, version: ModelVers
         raise NotFound(message, "Inspect it there, or train the model here.")
     check_not_pruned(version)
     wait_for_erasures(platform.home)
-    registered = load_package(platform.artifacts().path(version.digest), version.digest)
+    registered = platform.package(version.digest)
     package, training_set = registered.held_out(), None
     missing = NotFound(
         f"the test rows of {version.name} are no longer stored, or you may not read them",

@@ -83,7 +83,7 @@ from tondo.serving.batch import (
 from tondo.serving.inputs.degradation import LEVEL_COLUMN
 from tondo.training.definition.metric_names import DEFAULT_TOP_K
 from tondo.training.gallery import ModelVersion, check_not_pruned
-from tondo.training.package import Package, load_package
+from tondo.training.package import Package
 from tondo.training.package.answer import PREDICTION
 from tondo.training.rows.batch_forecasts import MADE_AT_COLUMN, write_forecast_rows
 
@@ -175,8 +175,7 @@ def _write_predictions(
     check_not_pruned(version)
     wait_for_erasures(platform.home)
     digest = version.package(part)
-    artifact_path = platform.artifacts().path
-    package = load_package(artifact_path(digest), digest)
+    package = platform.package(digest)
     if k is None and package.manifest.candidates and not isinstance(spine, str):
         k = DEFAULT_TOP_K
     candidates = package.manifest.candidates if k else None
@@ -187,7 +186,9 @@ def _write_predictions(
         )
     trained_plan = package.manifest.full_plan if k else package.plan
     plan, output_spec = locate_plan(platform.lake(), trained_plan), package.manifest.answer
-    model = BatchModel(version.family, version.version, digest, artifact_path, run_id, k)
+    model = BatchModel(
+        version.family, version.version, digest, platform.artifacts().path, run_id, k
+    )
     is_table, lake = is_lake_table(destination), platform.lake()
     path = platform.home.reports / "predictions.parquet" if is_table else Path(destination)
     if is_table:

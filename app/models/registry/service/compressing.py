@@ -32,7 +32,6 @@ from tondo.features.system.progress import ProgressCallback
 from tondo.training.compression.variants import ORIGINAL, Variant, build_variants, select_variant
 from tondo.training.definition.gpus import on_cpu
 from tondo.training.gallery import ModelVersion, check_not_pruned
-from tondo.training.package import load_package
 from tondo.training.provenance import CodeState
 from tondo.training.run_inputs import RunInputs
 
@@ -54,7 +53,7 @@ def compress(
     saves the variant as a child version. Raises the same errors as ``restore_run_inputs``.
     """
     check_not_pruned(version)
-    package = load_package(platform.artifacts().path(version.digest), version.digest)
+    package = platform.package(version.digest)
     if package.parts:
         raise BadInput(
             f"{version.name} is a two-tower model, which cannot be compressed",

@@ -19,14 +19,13 @@ from tondo.training.gallery import ModelVersion, check_not_pruned
 from tondo.training.gates.comparison import MIN_UNSEEN_ROWS, predict_test_rows, unseen_rows
 from tondo.training.gates.label_change import VersionLabel, describe_label_change
 from tondo.training.gates.learned_rows import load_seen_rows
-from tondo.training.package import Package, load_package
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
 from tondo.training.scoring.metrics import Outcomes, measure
 from tondo.training.scoring.paired import row_times, with_entities
 
 if TYPE_CHECKING:
-    from tondo.training.artifacts import ArtifactStore
+    pass
 
 
 def measure_difference(
@@ -48,7 +47,10 @@ def measure_difference(
     if reason := describe_label_change(old_label, new_label, platform.home.training_sets):
         message = f"{older.name} and {newer.name} are not comparable, because {reason}"
         raise BadInput(message, "Compare versions that were trained on the same label.")
-    packages = {v.name: _load_version_package(platform.artifacts(), v) for v in (first, second)}
+    packages = {}
+    for version in (first, second):
+        check_not_pruned(version)
+        packages[version.name] = platform.package(version.digest).held_out()
     if any("item" in each.inputs for each in (first, second)):
         raise BadInput(
             "a version with candidates cannot be measured on another version's rows",
@@ -99,8 +101,3 @@ def _paired_result(
         "high": change + margin,
         "mayBeChance": abs(change) <= margin,
     }
-
-
-def _load_version_package(artifacts: ArtifactStore, version: ModelVersion) -> Package:
-    check_not_pruned(version)
-    return load_package(artifacts.path(version.digest), version.digest).held_out()

@@ -53,7 +53,7 @@ from tondo.training.compression.distillation import SERVED_ROWS_KEY, STUDENT_OF_
 from tondo.training.dataset import TrainingFrame
 from tondo.training.earlier_packages import with_legacy_baseline, without_rounding_check
 from tondo.training.gallery import MemoryGallery, ModelVersion
-from tondo.training.package import Package, load_package
+from tondo.training.package import Package
 from tondo.training.package.candidates.writing import add_candidates
 from tondo.training.package.own_code.archive import read_metadata
 from tondo.training.package.parity import RECORDED_TOLERANCE
@@ -157,7 +157,7 @@ def _restore_train_step(
             "the variant was trained on served rows, which are not retained",
             f"Create a new variant: tondo models compress {teacher.name} --register",
         )
-    package = load_package(platform.artifacts().path(teacher.digest), teacher.digest)
+    package = platform.package(teacher.digest)
     return build_student(model, teacher.version, package)
 
 
@@ -251,8 +251,7 @@ def _restore_rows(platform: OfflineStores, version: ModelVersion, folder: Path) 
 def _restore_plan(platform: MetadataAndLake, version: ModelVersion, file: Path) -> ServicePlan:
     """Loads the version's service plan from its package, or else from the project's definitions."""
     try:
-        path = platform.artifacts().path(version.digest)
-        return load_package(path, version.digest).manifest.full_plan
+        return platform.package(version.digest).manifest.full_plan
     except NotFound, DamagedData:
         # The project may no longer have a function's code or files, but the store does. And a
         # model's stored code is not where its features are defined.
@@ -337,7 +336,7 @@ def _fallback_reason(platform: MetadataStores, version: ModelVersion) -> str:
     if version.framework != "python":
         return ""
     try:
-        package = load_package(platform.artifacts().path(version.digest), version.digest)
+        package = platform.package(version.digest)
     except NotFound, DamagedData:
         return ""
     return str(read_metadata(package.path / FILES["python"]).get("why", ""))
@@ -370,9 +369,7 @@ def _prediction_difference(
 ) -> str:
     """Describes how much the predictions differ, or returns "" if that is unknown."""
     try:
-        stored_samples = load_package(
-            platform.artifacts().path(version.digest), version.digest
-        ).samples()
+        stored_samples = platform.package(version.digest).samples()
     except NotFound, DamagedData:
         return ""
     max_difference = difference_from_recorded(

@@ -118,8 +118,6 @@ def _provenance(lineage: registry.Lineage) -> ModelProvenance:
 
 def describe(platform: MetadataAndLake, gallery: Gallery, version: ModelVersion) -> ModelDetails:
     """Returns a version's details, including its output type if the package is readable."""
-    from tondo.training.package import load_package
-
     costs = prediction_costs(version, platform.settings.training)
     extras: ModelExtras = {}
     if remarks := evaluation_findings(platform, version):
@@ -127,7 +125,7 @@ def describe(platform: MetadataAndLake, gallery: Gallery, version: ModelVersion)
     if tables := _changed_tables(platform, version):
         extras["changedTables"] = tables
     with suppress(NotFound, DamagedData):
-        package = load_package(platform.artifacts().path(version.digest), version.digest)
+        package = platform.package(version.digest)
         extras["answer"] = package.manifest.answer.data()
         if package.plan.lag:
             from tondo.features.online.reads.skew import SkewCheck
@@ -241,8 +239,7 @@ def update_labels(
     platform: MetadataAndLake, reference: str, labels: Mapping[str, str | None], who: str
 ) -> ModelLabels:
     """Updates a version's labels and returns the full set. A value of None removes the label."""
-    with platform.gallery() as gallery:
-        version = find_version(gallery, reference)
+    version = platform.find_version(reference)
     with control(platform, who) as control_service:
         writer = ControlledGallery(platform, control_service)
         version = writer.label(version.family, version.version, labels, actor=whoami())

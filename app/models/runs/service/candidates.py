@@ -35,7 +35,7 @@ from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import split_rows
 from tondo.training.gallery import ModelVersion, check_not_pruned
 from tondo.training.gates.learned_rows import load_seen_rows
-from tondo.training.package import Package, load_package
+from tondo.training.package import Package
 from tondo.training.progress import Progress
 from tondo.training.rows.groups import RETRIEVED
 from tondo.training.rows.label_gaps import split_with_gaps
@@ -54,7 +54,7 @@ def load_recommender(
         return RunCandidates(plan)
     version = _find_towers(platform, model, file, towers or model.candidates.nearest.model)
     check_not_pruned(version)
-    package = load_package(platform.artifacts().path(version.digest), version.digest)
+    package = platform.package(version.digest)
     plan = with_towers(plan, version.name, package)
     if (until := load_seen_rows(version, platform.home.training_sets).until) is None:
         raise BadInput(

@@ -36,19 +36,14 @@ def model_file(platform: MetadataStores, family: str, project: Path | None = Non
     """
     if project is not None:
         return _find_model_file(platform, family, [project.resolve()])
-    with platform.catalog() as catalog:
-        stored_family = catalog.find("ModelFamily", family)
-    origin = (
-        Path(stored_family.resource.origin)
-        if stored_family and stored_family.resource.origin
-        else None
-    )
+    stored_family = find_family(platform, family)
+    origin = Path(stored_family.origin) if stored_family and stored_family.origin else None
     if origin is not None and origin.exists() and not in_ray_job():
         return origin
-    project_name = stored_family.resource.project if stored_family else ""
+    project_name = stored_family.project if stored_family else ""
     with platform.catalog() as catalog:
         folders = _search_folders(catalog, project_name)
-    has_code = stored_family is not None and "code" in stored_family.resource.spec
+    has_code = stored_family is not None and "code" in stored_family.spec
     if has_code:  # the folders that its project was once applied from are out of date
         folders = [Path.cwd()] if detect_project(Path.cwd()) in ("", project_name) else []
     try:
@@ -76,11 +71,8 @@ def applied_model_file(platform: MetadataStores, family: str) -> Path | None:
 
     For a family without stored code, it is the file that was applied.
     """
-    with platform.catalog() as catalog:
-        stored_family = catalog.find("ModelFamily", family)
-    if stored_family is None:
+    if (resource := find_family(platform, family)) is None:
         return None
-    resource = stored_family.resource
     if code := resource.spec.get("code"):
         return stored_model_file(platform, code, resource.project)
     return Path(resource.origin) if resource.origin and Path(resource.origin).exists() else None
@@ -98,9 +90,7 @@ def production_model_file(platform: MetadataStores, family: str) -> Path:
 
 def latest_uploaded_project(platform: MetadataStores, family: str) -> Path | None:
     """Returns the family's latest uploaded project; None if the family was applied locally."""
-    with platform.catalog() as catalog:
-        stored_family = catalog.find("ModelFamily", family)
-    if stored_family is not None and stored_family.resource.origin:
+    if (resource := find_family(platform, family)) and resource.origin:
         return None
     with platform.catalog() as catalog, platform.gallery() as gallery:
         versions = without_drafts(catalog, gallery, reversed(gallery.list(family)))
@@ -117,6 +107,13 @@ def uploaded_project(home: Home, run_id: str) -> Path | None:
 def project_upload_dir(home: Home, run_id: str) -> Path:
     """Returns the directory for a run's uploaded project."""
     return home.training / run_id / "project"
+
+
+def find_family(platform: MetadataStores, name: str) -> Resource | None:
+    """Returns an applied model family, or None."""
+    with platform.catalog() as catalog:
+        stored_family = catalog.find("ModelFamily", name)
+    return stored_family and stored_family.resource
 
 
 def copy_to_run(home: Home, file: Path, run_id: str) -> Path:
@@ -203,10 +200,9 @@ def _with_stored_names(
     if isinstance(spine.table, str):
         table = names.resolve_reference(TABLE, spine.table, project) if project else spine.table
         check_table_is_whole(platform, table, "Pass the source itself to Spine().")
+        spine = replace(spine, table=table)
     if not project:
         return model
-    if isinstance(spine.table, str):
-        spine = replace(spine, table=names.resolve_reference(TABLE, spine.table, project))
     service, *baselines = (
         Names(drafts).find_stored_name(project, "FeatureService", name)
         or names.resolve_reference("FeatureService", name, project)
@@ -226,11 +222,9 @@ def _with_applied_metadata(
 ) -> CanvasModel:
     """A new owner or description is applied without new code."""
     name = platform.names("ModelFamily").get_or_allocate(project, "ModelFamily", model.family)
-    with platform.catalog() as catalog:
-        family = catalog.find("ModelFamily", name)
-    if family is None:
+    if (family := find_family(platform, name)) is None:
         return model
-    return replace(model, owner=family.resource.owner, description=family.resource.description)
+    return replace(model, owner=family.owner, description=family.description)
 
 
 def _applied_project(platform: MetadataStores, folder: Path, family: str) -> str:

@@ -12,7 +12,7 @@ from tondo.app.catalog.model_differences import format_definition_changes
 from tondo.app.errors import Conflict, TondoError
 from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.installation.stores.metadata import MetadataStores
-from tondo.app.models.runs.service.model_files import find_project_dir
+from tondo.app.models.runs.service.model_files import find_family, find_project_dir
 from tondo.app.projects.apply import preview_library
 from tondo.app.projects.user_code import is_stored_code
 from tondo.features.definitions.decoding import from_data
@@ -107,9 +107,7 @@ def find_project_edits(
 
 
 def _family_spec(platform: MetadataStores, family: str) -> Mapping[str, Any]:
-    with platform.catalog() as catalog:
-        stored_family = catalog.find("ModelFamily", family)
-    return stored_family.resource.spec if stored_family else {}
+    return resource.spec if (resource := find_family(platform, family)) else {}
 
 
 def _model_edits(spec: Mapping[str, Any], code: CodeState) -> tuple[str, ...]:

@@ -92,7 +92,6 @@ from tondo.training.gates.import_leakage import IMPORTED_KEY
 from tondo.training.gates.label_change import VersionLabel, describe_label_change
 from tondo.training.gates.promotion import Decision, Hold, Promote
 from tondo.training.naive.knowledge import reads_history
-from tondo.training.package import Package, load_package
 from tondo.training.package.mlflow import unpack_model
 from tondo.training.progress import Progress
 from tondo.training.provenance import CodeState
@@ -295,7 +294,7 @@ class Run:
         """Computes the labels first, because they determine the periods of a rolling split."""
         row_source = self._row_source
         version = self._find_champion(ControlledGallery(self.platform, self.commands))
-        champion = None if version is None else self._load_package(version)
+        champion = None if version is None else self.platform.package(version.digest)
         if self.model.candidates:
             model, spine, recommender = read_pairs(row_source, champion, self.request.as_of)
             run = replace(self, recommender=recommender, champion=version)
@@ -315,9 +314,6 @@ class Run:
         with suppress(NotFound), self.platform.catalog() as catalog:
             return production_version(catalog, gallery, self.model.family)
         return None
-
-    def _load_package(self, version: ModelVersion) -> Package:
-        return load_package(self.platform.artifacts().path(version.digest), version.digest)
 
     def _train_and_evaluate(self) -> TrainingResult:
         gallery = ControlledGallery(self.platform, self.commands)
@@ -512,7 +508,7 @@ class Run:
         max_loss = self.platform.settings.training.max_loss
         champion_metrics: dict[str, float | None] = {}
         if version is not None:
-            champion = self._load_package(version)
+            champion = self.platform.package(version.digest)
             seen_rows = seen_rows_of(self.platform.home, self.model, self.code, version)
             champion_metrics = {
                 name: version.metric(name) for name in ("auc", str(self.model.metric))

@@ -43,6 +43,7 @@ from tondo.app.models.runs.service.drafts import load_drafts
 from tondo.app.models.runs.service.model_files import (
     applied_model_file,
     copy_to_run,
+    find_family,
     find_project_dir,
     latest_uploaded_project,
     load_model_and_code,
@@ -114,9 +115,8 @@ def _uploaded_project(platform: MetadataStores, request: RunRequest) -> Path | N
     """
     if request.project is not None or model_files(Path.cwd()):
         return None
-    with platform.catalog() as catalog:
-        family = catalog.find("ModelFamily", request.family)
-    if family and "code" in family.resource.spec and not family.resource.origin:
+    family = find_family(platform, request.family)
+    if family and "code" in family.spec and not family.origin:
         return find_project_dir(production_model_file(platform, request.family))
     return latest_uploaded_project(platform, request.family)
 

@@ -79,10 +79,10 @@ class CheckRun(Run):
         return replace(model, split=model.split.ending(**latest))
 
     def _plan(self) -> ServicePlan:
-        return self._load_package(self._version).plan
+        return self.platform.package(self._version.digest).plan
 
     def _leaks(self) -> list[Finding]:
-        manifest, spine = self._load_package(self._version).manifest, self.model.spine
+        manifest, spine = self.platform.package(self._version.digest).manifest, self.model.spine
         source = row_source(spine, self.platform.library().sources())
         return leaks_into(manifest, label_leaks(spine, source, manifest.plan, None))
 
@@ -94,7 +94,7 @@ class CheckRun(Run):
             return self._conclude(hold, hold, has_rows=False)
         dataset = run_steps(model, inputs, self._build_ports(gallery), "prepare").outputs["prepare"]
         package, seen = (
-            self._load_package(version),
+            self.platform.package(version.digest),
             seen_rows_of(self.platform.home, model, self.code, version),
         )
         return self._conclude(*judge_registered(model, inputs, dataset.value, package, seen))

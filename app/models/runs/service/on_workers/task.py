@@ -32,7 +32,6 @@ from tondo.training.caching.cache import StepCache, StepOutput
 from tondo.training.caching.keys import Project
 from tondo.training.canvas import CanvasModel
 from tondo.training.gallery import MemoryGallery
-from tondo.training.package import load_package
 from tondo.training.progress import ProgressReporter
 from tondo.training.run import RunPorts, RunWork
 from tondo.training.run_inputs import RunInputs
@@ -105,7 +104,7 @@ def _local_inputs(
         frames=frames,
         folder=folder,
         join=join,
-        champion=load_package(platform.artifacts().path(digest), digest) if digest else None,
+        champion=platform.package(digest) if digest else None,
         champion_learned=seen_rows,
     )
 
