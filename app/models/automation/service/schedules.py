@@ -44,6 +44,7 @@ from tondo.app.times import format_time, parse_time
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.library import resolve
 from tondo.features.offline.freshness import last_row_change
+from tondo.features.system.clock import Clock
 from tondo.training.gallery import Gallery, read_reference
 
 StartJobCallback = Callable[[RunRequest], None]
@@ -111,7 +112,7 @@ class TrainingScheduler:
         status = _build_status(schedule, decision, due_at, current_run, finished_runs, now)
         self.catalog.set_status("Schedule", schedule.resource.name, status)
         if run is not None:
-            self._submit_run(schedule, spec, run)
+            submit_run(self.catalog, self.platform.clock, self.start, run, promote=spec.promote)
             quotas.clear_cache()
         return run is not None
 
@@ -174,28 +175,28 @@ class TrainingScheduler:
         )
         return save_run(self.catalog, name, run_spec, status)
 
-    def _submit_run(
-        self, schedule: StoredResource, spec: ScheduleSpec, run: StoredResource
-    ) -> None:
-        name = run.resource.name
-        try:
-            self.catalog.get("ModelFamily", spec.family)  # it may have been deleted
-            request = RunRequest(
-                spec.family,
-                {key: str(value) for key, value in spec.settings.items()},
-                promote=spec.promote,
-                run_id=name,
-                why=run.resource.spec["why"],
-                by=schedule.resource.address,
-                if_new=True,
-            )
-            self.start(request)
-        except Exception as error:
-            message = f"the training job failed to start: {getattr(error, 'what', error)}"
-            status = final_status(
-                run, FAILED, message, self.platform.clock.now(), **failure_detail(error)
-            )
-            self.catalog.set_status("Run", name, status)
+
+def submit_run(
+    catalog: Catalog, clock: Clock, start: StartJobCallback, run: StoredResource, *, promote: bool
+) -> None:
+    """Starts the job of a saved automatic run, or marks the run as failed."""
+    name, spec = run.resource.name, run.resource.spec
+    try:
+        catalog.get("ModelFamily", spec["model"])  # it may have been deleted
+        request = RunRequest(
+            spec["model"],
+            {key: str(value) for key, value in spec.get("settings", {}).items()},
+            promote=promote,
+            run_id=name,
+            why=spec["why"],
+            by=run.status.detail["by"],
+            if_new=True,
+        )
+        start(request)
+    except Exception as error:
+        message = f"the training job failed to start: {getattr(error, 'what', error)}"
+        status = final_status(run, FAILED, message, clock.now(), **failure_detail(error))
+        catalog.set_status("Run", name, status)
 
 
 def next_due_time(schedule: StoredResource, spec: ScheduleSpec, now: int) -> int | None:

@@ -9,14 +9,13 @@ from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.run_phases import FAILED, PENDING, job_id_for_run
 from tondo.app.catalog.run_status import (
     build_run_status,
-    failure_detail,
-    final_status,
     is_draft_run,
     save_run,
 )
 from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.version_checks import is_check_run
 from tondo.app.installation.compose import Platform
+from tondo.app.models.automation.service.schedules import submit_run
 from tondo.app.models.runs import BACKTEST_REASON, RunRequest, TrainingQuotas, new_run_id
 from tondo.app.retries import backoff_delay
 from tondo.features.durations import HOUR, MINUTE
@@ -89,30 +88,9 @@ class TrainingRetries:
         return None if any(event.action in ("create", "update") for event in events) else trigger
 
     def _retry(self, failed_run: StoredResource, trigger: StoredResource) -> None:
-        spec, actor, now = (
-            failed_run.resource.spec,
-            trigger.resource.address,
-            self.platform.clock.now,
-        )
-        name = new_run_id(spec["model"])
-        status = build_run_status(
-            PENDING, f"retrying {failed_run.resource.name}", now(), {"by": actor}
-        )
+        spec, clock = failed_run.resource.spec, self.platform.clock
+        name, message = new_run_id(spec["model"]), f"retrying {failed_run.resource.name}"
+        status = build_run_status(PENDING, message, clock.now(), {"by": trigger.resource.address})
         run = save_run(self.catalog, name, {**spec, "job": job_id_for_run(name)}, status)
-        try:
-            self.catalog.get("ModelFamily", spec["model"])  # it may have been deleted
-            request = RunRequest(
-                spec["model"],
-                {key: str(value) for key, value in spec.get("settings", {}).items()},
-                promote=trigger.resource.kind == "Rule" or bool(trigger.resource.spec["promote"]),
-                run_id=name,
-                why=spec["why"],
-                by=actor,
-                if_new=True,
-            )
-            self.start(request)
-        except Exception as error:
-            message = f"the training job failed to start: {getattr(error, 'what', error)}"
-            self.catalog.set_status(
-                "Run", name, final_status(run, FAILED, message, now(), **failure_detail(error))
-            )
+        promote = trigger.resource.kind == "Rule" or bool(trigger.resource.spec["promote"])
+        submit_run(self.catalog, clock, self.start, run, promote=promote)
