@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Annotated, Literal
 
 from pydantic import Field
@@ -335,13 +334,8 @@ def report(
     miss: Annotated[float, Field(ge=0, description="Cost of a false negative.")] = 1.0,
 ) -> Page:
     """Returns a version's evaluation report as HTML."""
-    with TemporaryDirectory() as folder:
-        out, costs = Path(folder) / "report.html", Costs(false_alarm, miss)
-        return Page(
-            models.write_evaluation_page(
-                platform, platform.find_version(reference), out, costs
-            ).read_text()
-        )
+    version = platform.find_version(reference)
+    return Page(models.render_evaluation_page(platform, version, Costs(false_alarm, miss)))
 
 
 @operation(

@@ -9,7 +9,9 @@ from tondo.app.data.features.results.online import MaterializeResult, OnlineValu
 from tondo.app.data.features.results.statistics import ComputedStatistics
 from tondo.app.data.features.service import online, outage_snapshots, statistics
 from tondo.app.data.features.service.caller_features import resolve_caller_plan
-from tondo.app.data.features.service.ingest import parse_request_row, validate_request_row
+from tondo.app.data.features.service.ingest import (
+    read_request_row,
+)
 from tondo.app.data.features.service.materializing import materialize_with_older_versions
 from tondo.app.errors import usage
 from tondo.app.installation import entry_point
@@ -125,8 +127,7 @@ def read_values(platform: Platform, who: Identity, request: Values) -> OnlineVal
     with usage():
         timestamp = parse_optional_time(request.at)
         plan = resolve_caller_plan(platform, who, library, request.features)
-        parse_row = parse_request_row if request.text else validate_request_row
-        row = parse_row(plan, request.keys, request.request)
+        row = read_request_row(plan, request.keys, request.request, is_text=request.text)
     name_features(platform, plan, "", is_service=":" not in request.features)
     values = online.read_online_features(platform, plan, row, timestamp, request.explain)
     remarks = [

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from datetime import datetime
@@ -266,56 +266,31 @@ def _required_columns(library: Library, source: Source) -> dict[str, DType | Non
     }
 
 
-def parse_request_row(
-    plan: ServicePlan, keys: Mapping[str, str], fields: Mapping[str, str]
+def read_request_row(
+    plan: ServicePlan, keys: Mapping[str, Any], fields: Mapping[str, Any], *, is_text: bool
 ) -> dict[str, Any]:
-    """Parses entity keys and request fields from strings into the plan's types."""
+    """Validates entity keys and request fields against the plan's types, or parses strings."""
     field_groups = (
         ("entity key", keys, plan.key_columns),
         ("request field", fields, plan.request_columns | plan.optional_columns),
     )
     row: dict[str, Any] = {}
-    for kind, raw_values, dtypes in field_groups:
-        _reject_unknown_fields(kind, raw_values, dtypes, plan.name)
-        row |= {n: parse_typed_value(n, t, dtypes[n]) for n, t in raw_values.items()}
+    for kind, values, dtypes in field_groups:
+        for name in values:
+            if name not in dtypes:
+                hint = did_you_mean(name, dtypes, f"{kind}s")
+                raise BadInput(f"{plan.name} has no {kind} {name!r}", hint)
+        if is_text:
+            row |= {n: parse_typed_value(n, text, dtypes[n]) for n, text in values.items()}
+        else:
+            expected_fields = [compile_field(name, dtypes[name]) for name in values]
+            json_values = {name: _to_json_value(value) for name, value in values.items()}
+            row |= read_fields(expected_fields, json_values, kind)
     return row
 
 
-def validate_request_row(
-    plan: ServicePlan, keys: Mapping[str, Any], fields: Mapping[str, Any]
-) -> dict[str, Any]:
-    """Validates the Python values of entity keys and request fields against the plan's types."""
-    return {
-        **_validate_fields("entity key", keys, plan.key_columns, plan.name),
-        **_validate_fields(
-            "request field", fields, plan.request_columns | plan.optional_columns, plan.name
-        ),
-    }
-
-
-def _validate_fields(
-    kind: str, values: Mapping[str, Any], dtypes: Mapping[str, DType], service: str
-) -> dict[str, Any]:
-    _reject_unknown_fields(kind, values, dtypes, service)
-    expected_fields = [compile_field(name, dtypes[name]) for name in values]
-    return read_fields(expected_fields, to_json_values(values), kind)
-
-
-def _reject_unknown_fields(
-    kind: str, names: Iterable[str], dtypes: Mapping[str, DType], service: str
-) -> None:
-    for name in names:
-        if name not in dtypes:
-            hint = did_you_mean(name, dtypes, f"{kind}s")
-            raise BadInput(f"{service} has no {kind} {name!r}", hint)
-
-
-def to_json_values(values: Mapping[str, Any]) -> dict[str, Any]:
-    """Converts values for JSON: datetimes to ISO strings, NumPy scalars to Python numbers."""
-    return {name: _to_json_value(value) for name, value in values.items()}
-
-
 def _to_json_value(value: Any) -> Any:
+    """Converts datetimes to ISO strings, and NumPy scalars to Python numbers."""
     if isinstance(value, datetime):
         return value.isoformat()
     return value.item() if hasattr(value, "item") else value

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from tondo.app.data.features.service.load_remarks import count_rejections
 from tondo.app.terminal.text import format_count
 
 if TYPE_CHECKING:
@@ -16,12 +17,8 @@ def format_ingest_result(
     """Says where the rows went. ``repeated`` describes an input that was loaded before."""
     if result["nothingToDo"]:
         return f"nothing to do: {result['table']} already contains {repeated}"
-    broken_rules = result.get("brokenRules", {})
     rejections = {
-        "with a future timestamp": result["refused"] - sum(broken_rules.values()),
-        **{f"violating rule {name!r}": count for name, count in broken_rules.items()},
-        "malformed": result["malformed"],
-        "too late": result.get("late", 0),
+        **count_rejections(result),
         "in conflict with stored rows": result.get("conflicting", 0),
     }
     reasons = [f"{count} {reason}" for reason, count in rejections.items() if count > 0]

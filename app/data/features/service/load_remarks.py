@@ -37,15 +37,20 @@ def _list_names(names: Sequence[str]) -> str:
     return f"{text} and {len(names) - _MAX_NAMES:,} more" if names[_MAX_NAMES:] else text
 
 
-def rejection_warnings(result: IngestResult) -> Iterator[Finding]:
-    """Yields a warning if a load sent rows to the dead-letter table."""
+def count_rejections(result: IngestResult) -> dict[str, int]:
+    """Counts the rows that a load sent to the dead-letter table, by reason."""
     broken_rules = result.get("brokenRules", {})
-    counts = {
+    return {
         "with a future timestamp": result.get("refused", 0) - sum(broken_rules.values()),
         **{f"violating rule {name!r}": count for name, count in broken_rules.items()},
         "malformed": result.get("malformed", 0),
         "too late": result.get("late", 0),
     }
+
+
+def rejection_warnings(result: IngestResult) -> Iterator[Finding]:
+    """Yields a warning if a load sent rows to the dead-letter table."""
+    counts = count_rejections(result)
     if reasons := [f"{count:,} {reason}" for reason, count in counts.items() if count > 0]:
         yield Finding(
             "rejected-rows",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.served_models import serving_policies
@@ -77,10 +77,11 @@ def is_snapshot_due(platform: Platform, library: Library) -> bool:
 def _views_to_snapshot(platform: MetadataAndLake, library: Library) -> Mapping[str, FeatureView]:
     """Returns the views that tier 1 models use, skipping views whose table does not exist yet."""
     with platform.catalog() as catalog:
-        resources = [stored.resource for stored in catalog.list()]
+        resources = catalog.resources()
+    families = {policy.family for policy in serving_policies(resources) if policy.tier == 1}
     views = {
-        **tier_1_views(resources, library),
-        **_older_trained_views(platform.active_definitions(), resources),
+        **_applied_views(resources, families, library),
+        **_older_trained_views(platform.active_definitions(), resources, families),
     }
     tables = set(platform.lake().tables())
     available_ids = (
@@ -90,15 +91,12 @@ def _views_to_snapshot(platform: MetadataAndLake, library: Library) -> Mapping[s
 
 
 def _older_trained_views(
-    definitions: ActiveDefinitions, resources: Iterable[Resource]
+    definitions: ActiveDefinitions, resources: Sequence[Resource], families: set[str]
 ) -> Mapping[str, FeatureView]:
-    """Returns the older view definitions that deployed tier 1 models were trained on."""
-    resources = list(resources)
-    tier_1_families = {policy.family for policy in serving_policies(resources) if policy.tier == 1}
-    deployments = (
-        r for r in resources if r.kind == "Deployment" and r.spec["family"] in tier_1_families
-    )
-    addresses = {resource.address for resource in deployments}
+    """Returns the older view definitions that these families' deployments were trained on."""
+    addresses = {
+        r.address for r in resources if r.kind == "Deployment" and r.spec["family"] in families
+    }
     return {
         view_id(view): view
         for view in definitions.retained_views()
@@ -106,11 +104,11 @@ def _older_trained_views(
     }
 
 
-def tier_1_views(resources: Iterable[Resource], library: Library) -> Mapping[str, FeatureView]:
-    """Returns the views that deployed tier 1 models use, keyed by online view id."""
-    resources = list(resources)
+def _applied_views(
+    resources: Sequence[Resource], families: set[str], library: Library
+) -> Mapping[str, FeatureView]:
+    """Returns the views that these families use, keyed by online view id."""
     services = {r.name: str(r.spec["service"]) for r in resources if r.kind == "ModelFamily"}
-    families = {policy.family for policy in serving_policies(resources) if policy.tier == 1}
     views: dict[str, FeatureView] = {}
     for family in sorted(families & services.keys()):
         try:

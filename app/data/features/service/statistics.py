@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
+from typing import cast
+
 import orjson
 
 from tondo.app.catalog.names import VIEW
@@ -23,7 +26,6 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.views import FeatureView
 from tondo.features.findings.results import with_findings
 from tondo.features.offline.statistics import (
-    FeatureStatistics,
     TimeBounds,
     ViewStatistics,
     view_statistics,
@@ -92,31 +94,12 @@ def _save(home: Home, stats: ViewStatistics) -> ComputedStatistics:
         "start": None if stats.start is None else format_time(stats.start),
         "until": None if stats.until is None else format_time(stats.until),
         "rows": stats.rows,
-        "features": tuple(map(_serialize_statistics, stats.features)),
+        "features": tuple(cast(FeatureValueStatistics, asdict(each)) for each in stats.features),
     }
     path = home.statistics / f"{stats.view}.json"
     path.parent.mkdir(parents=True, exist_ok=True)
     write_json_atomically(path, data)
     return data
-
-
-def _serialize_statistics(stats: FeatureStatistics) -> FeatureValueStatistics:
-    return {
-        "feature": stats.feature,
-        "dtype": stats.dtype,
-        "rows": stats.rows,
-        "missing": stats.missing,
-        "nan": stats.nan,
-        "distinct": stats.distinct,
-        "minimum": stats.minimum,
-        "maximum": stats.maximum,
-        "mean": stats.mean,
-        "quantiles": stats.quantiles,
-        "edges": stats.edges,
-        "counts": stats.counts,
-        "frequent": stats.frequent,
-        "items": stats.items,
-    }
 
 
 def load_statistics(home: Home, view: str) -> ComputedStatistics | None:

@@ -23,6 +23,7 @@ from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.other_nodes import sync_home
 from tondo.app.installation.pending_erasures import PendingErasureCache
 from tondo.features.definitions.sources import Source
+from tondo.features.durations import SECOND
 from tondo.features.erasures.erased_keys import ErasureWatcher
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
@@ -33,7 +34,6 @@ from tondo.features.stream.push import SharedAppender, cast_events, parse_events
 from tondo.serving.inputs.json_limits import check_json_size
 from tondo.serving.logs import TRACEPARENT, CorrelationIds, log_as_json, request_context
 
-_SECOND = 1_000_000
 _log = logging.getLogger("tondo.events")
 _RETRY_HINT = "Resend the whole batch. Events are deduplicated by id."
 EventRows = Sequence[Mapping[str, Any]]
@@ -88,7 +88,7 @@ class EventIntake:
             quotas = self._quotas.for_project(catalog, project)
         definition = self._resolve_definition(stored_source)
         check_no_topic(definition)
-        tolerance = self.platform.settings.lake.future_tolerance_s * _SECOND
+        tolerance = self.platform.settings.lake.future_tolerance_s * SECOND
         check_json_size(body)
         events = parse_events(body, lines=lines)
         remarks = ConversionWarnings()

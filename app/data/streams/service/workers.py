@@ -14,7 +14,7 @@ import ray
 
 from tondo.app.data.streams.policy.placement import least_loaded_node, workers_to_move
 from tondo.app.data.streams.results import AppendedEvents, StreamWorkerHealth
-from tondo.app.data.streams.service.processors import start_worker
+from tondo.app.data.streams.service.processors import current_node_id, start_worker
 from tondo.app.installation.actor_names import (
     EVENT_WRITER_NAME,
     STREAM_ACTOR_PREFIX,
@@ -95,7 +95,7 @@ class StreamWorkers:
         With an embedded store, the worker is pinned to this process's node.
         """
         stream, _, partition = name.removeprefix(f"{STREAM_ACTOR_PREFIX}:").rpartition(":")
-        local_node = str(ray.get_runtime_context().get_node_id())
+        local_node = current_node_id()
         is_pinned = bool(single_node_settings(self._platform.settings))
         node = local_node if is_pinned else least_loaded_node(self._placements, eligible_nodes())
         self._placements[name] = node

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import asdict, replace
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from tondo.app.catalog.model_versions import find_version, overall_test_metrics
@@ -31,6 +30,7 @@ from tondo.app.models.registry.results import (
     ModelExtras,
     ModelLabels,
     ModelLineage,
+    ModelMetric,
     ModelPromotion,
     ModelProvenance,
     ModelRecord,
@@ -73,15 +73,7 @@ def model_record(gallery: Gallery, version: ModelVersion) -> ModelRecord:
         "family": version.family,
         "digest": version.digest,
         "service": version.service,
-        "metrics": [
-            {
-                "name": metric.name,
-                "value": metric.value,
-                "split": metric.split,
-                "segment": metric.segment,
-            }
-            for metric in version.metrics
-        ],
+        "metrics": [cast(ModelMetric, asdict(metric)) for metric in version.metrics],
         "primary_metric": version.primary_metric,
         "lineage": _provenance(version.lineage),
         "framework": version.framework,
@@ -176,18 +168,17 @@ def _describe_code(catalog: Catalog, version: ModelVersion, package: Package) ->
     return {**code, "registeredBy": actor or "unknown"}
 
 
-def write_evaluation_page(
-    platform: MetadataStores, version: ModelVersion, out: Path, costs: Costs
-) -> Path:
-    """Writes the HTML evaluation report to ``out``. Raises NotFound if no evaluation is stored."""
-    from tondo.training.evaluation_page import write_page
+def render_evaluation_page(platform: MetadataStores, version: ModelVersion, costs: Costs) -> str:
+    """Returns the HTML evaluation report. Raises NotFound if no evaluation is stored."""
+    from tondo.training.evaluation_page import read_json
+    from tondo.training.evaluation_page.rendering import render
 
     if not version.evaluation:
         raise NotFound(
             f"{version.name} has no evaluation page: it was created by an earlier release",
             f"See its metrics with tondo models show {version.name}, or train the model again.",
         )
-    return write_page(out, platform.artifacts().path(version.evaluation), version, costs)
+    return render(read_json(platform.artifacts().path(version.evaluation)), version, costs)
 
 
 def compare_metrics(left: ModelVersion, right: ModelVersion) -> list[ComparedModelMetric]:
