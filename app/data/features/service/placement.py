@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.home import Home
 from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.installation.stores.installation import Installation
 from tondo.features.system.file_locks import is_locked
@@ -37,7 +36,8 @@ def guard_move(platform: Installation, store: PlacedStore, view: str) -> Iterato
     store.recover(view)
     location = store.locate(view)
     is_move = location.store != store.placement.store_for(view)
-    if is_move and location.versions and platform.cluster() and _is_restarting(platform.home):
+    restart_lock = platform.home.run / "up.lock"
+    if is_move and location.versions and platform.cluster() and is_locked(restart_lock):
         # Replicas with the old settings may be unable to connect to the destination.
         raise Unavailable(
             f"view {view} cannot move to another store during a start or restart",
@@ -50,10 +50,6 @@ def guard_move(platform: Installation, store: PlacedStore, view: str) -> Iterato
             with suppress(Unavailable):
                 store.recover(view)
         raise
-
-
-def _is_restarting(home: Home) -> bool:
-    return is_locked(home.run / "up.lock")
 
 
 def unknown_placed_views(platform: MetadataAndLake) -> Iterator[PlacementProblem]:

@@ -49,6 +49,7 @@ from tondo.app.models.runs.service.training_slots import (
     held_slots,
     hold_slot,
 )
+from tondo.app.operations.project_lookup import projects_by_family
 from tondo.features.durations import HOUR, SECOND
 
 _QuotaSnapshot = tuple[Sequence[Resource], Mapping[str, str], Mapping[str, TrainingUsage]]
@@ -97,7 +98,7 @@ class TrainingQuotas:
             ]
             if all(limit is None for limit in limits):
                 return (), {}, defaultdict(TrainingUsage)
-            projects = _projects_by_family(catalog)
+            projects = projects_by_family(self.platform)
             return (
                 quotas,
                 projects,
@@ -150,7 +151,7 @@ def _raise_if_over_quota(reason: str) -> None:
 def with_usage(platform: Platform, quota: StoredResource) -> StoredResource:
     """Returns the quota with each project's usage in its status."""
     with platform.catalog() as catalog:
-        usage = _usage_by_project(platform, catalog, _projects_by_family(catalog))
+        usage = _usage_by_project(platform, catalog, projects_by_family(platform))
         deployments = list(catalog.resources("Deployment"))
     deployment_counts = count_deployments(deployments)
     data = data_usage_by_project(platform, quota.resource)
@@ -162,11 +163,6 @@ def with_usage(platform: Platform, quota: StoredResource) -> StoredResource:
         if fnmatchcase(project, quota.resource.spec["given"])
     ]
     return replace(quota, status=Status(quota.generation, detail={"used": rows}))
-
-
-def _projects_by_family(catalog: Catalog) -> Mapping[str, str]:
-    """Maps each model family to its project."""
-    return {family.resource.name: family.resource.project for family in catalog.list("ModelFamily")}
 
 
 def _usage_by_project(

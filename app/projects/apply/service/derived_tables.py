@@ -39,7 +39,7 @@ def check_derived_tables(platform: MetadataAndLake, resources: Sequence[Resource
                 if (
                     has_table
                     and applied.get(resource.address) == resource.spec
-                    and not _is_outdated(platform, definition)
+                    and (definition.derived is None or platform.has_current_rows(definition))
                 ):
                     continue
                 if definition.table != declared_table(definition.table) and not definition.at:
@@ -60,10 +60,6 @@ def check_derived_tables(platform: MetadataAndLake, resources: Sequence[Resource
                 library = Library()
                 library.add(definition)
                 library.with_schemas(schemas)
-
-
-def _is_outdated(platform: OfflineStores, source: Source) -> bool:
-    return source.derived is not None and not platform.has_current_rows(source)
 
 
 def _check_takeover(platform: OfflineStores, source: Source) -> None:

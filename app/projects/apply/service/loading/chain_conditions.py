@@ -7,7 +7,9 @@ from typing import Any
 
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import DefinitionError
-from tondo.app.projects.apply.service.loading.source_lines import resource_locations
+from tondo.app.projects.apply.service.loading.source_lines import (
+    location_prefix,
+)
 from tondo.features.findings import Finding
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.models.chain import BOOLEAN_WORDS, is_range
@@ -63,8 +65,7 @@ def check_chain(chain: Resource, fields: Mapping[str, Mapping[str, str]]) -> Ite
 
 
 def _format_location(chain: Resource, path: Sequence[Any]) -> str:
-    location = resource_locations(chain, *path)[-1] if chain.origin else ""
-    return f"{location}: {chain.address}" if location else chain.address
+    return location_prefix(chain, *path) + chain.address
 
 
 def _find_mismatch(values: Sequence[Any], dtype: str) -> tuple[str, str]:

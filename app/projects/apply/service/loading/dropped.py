@@ -17,12 +17,12 @@ from tondo.app.projects.apply.service.loading.unapplied import (
 )
 from tondo.features.definitions.creations import Creation
 from tondo.features.definitions.fingerprint import strip_metadata
+from tondo.features.definitions.library import Definition
 from tondo.features.definitions.serial import to_data
 from tondo.features.findings import Finding
 from tondo.features.system.project_folders import DEFINITIONS_FILE, is_project
 
 _ASSIGN_HINT = "Assign the definition to its own variable, or append it to a flat list"
-_DEFINITION_TYPES = tuple(DEFINITIONS.values())
 
 
 def is_in_project(creation: Creation, directory: Path) -> bool:
@@ -128,4 +128,4 @@ def _is_unconsumed(value: Any) -> bool:
 
 
 def _is_model(value: Any) -> bool:
-    return not isinstance(value, _DEFINITION_TYPES)
+    return not isinstance(value, Definition)

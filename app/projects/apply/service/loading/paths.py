@@ -35,11 +35,11 @@ from tondo.app.projects.apply.service.loading.unapplied import (
     UnappliedResource,
 )
 from tondo.features.definitions.creations import Creation
-from tondo.features.definitions.library import Library
+from tondo.features.definitions.library import Definition, Library
 from tondo.features.definitions.mistakes.lost_units import lost_unit_warnings
 from tondo.features.definitions.mistakes.units import bare_number_warnings
-from tondo.features.definitions.sources import Entity, Source
-from tondo.features.definitions.views import FeatureService, FeatureView, RequestView
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import Duration
 from tondo.features.findings import Finding
 from tondo.features.system.project_folders import (
@@ -55,8 +55,6 @@ from tondo.training.provenance import Checkout, read_checkout
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel
-
-_DEFINITION_TYPES = (Entity, FeatureService, FeatureView, RequestView, Source)
 
 
 @dataclass(frozen=True, slots=True)
@@ -308,7 +306,7 @@ def _deduplicate(candidates: Iterable[UnappliedResource]) -> tuple[UnappliedReso
 def _nested_definitions(file: Path, module: ModuleType) -> Iterator[UnappliedResource]:
     """Yields all definitions reachable from a module, including those with computed names."""
     for value in _walk_values(vars(module).values(), set(), in_modules=True):
-        if isinstance(value, _DEFINITION_TYPES):
+        if isinstance(value, Definition):
             yield UnappliedResource(file, 0, type(value).__name__, value.name, BIND_DEFINITION_HINT)
 
 
@@ -423,7 +421,7 @@ def _module_definitions(module: ModuleType) -> list[Any]:
     for value in vars(module).values():
         items = value.values() if isinstance(value, dict) else value
         items = items if isinstance(value, dict | list | tuple) else (value,)
-        definitions += [each for each in items if isinstance(each, _DEFINITION_TYPES)]
+        definitions += [each for each in items if isinstance(each, Definition)]
     return [*dict.fromkeys(definitions)]
 
 
