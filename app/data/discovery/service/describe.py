@@ -8,6 +8,7 @@ from tondo.app.catalog.derivations import describe_derivation
 from tondo.app.data.discovery.results import (
     ColumnDescription,
     ColumnReaders,
+    DefinitionUsers,
     Description,
     FeatureDescription,
     FeatureUsage,
@@ -231,10 +232,8 @@ def _describe_model(discovery: DiscoveryContext, family: str) -> ModelInputsDesc
 def _column_consumers(discovery: DiscoveryContext, nodes: Sequence[str]) -> ColumnReaders:
     """Returns the features that read any of the lineage nodes, and their consumers."""
     downstream_nodes = {each for node in nodes for each in discovery.index.downstream_nodes(node)}
-    readers: ColumnReaders = {
-        "features": _feature_names(downstream_nodes),
-        **downstream_consumers(discovery, nodes),
-    }
+    consumers: DefinitionUsers = downstream_consumers(discovery, nodes)
+    readers: ColumnReaders = {"features": _feature_names(downstream_nodes), **consumers}
     if names := _names_of_kind("derivation", downstream_nodes):
         readers["derivedSources"] = [name.removesuffix(":*") for name in names]
     return readers

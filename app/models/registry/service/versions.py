@@ -170,8 +170,8 @@ def _describe_code(catalog: Catalog, version: ModelVersion, package: Package) ->
 
 def render_evaluation_page(platform: MetadataStores, version: ModelVersion, costs: Costs) -> str:
     """Returns the HTML evaluation report. Raises NotFound if no evaluation is stored."""
-    from tondo.training.evaluation_page import read_json
     from tondo.training.evaluation_page.rendering import render
+    from tondo.training.package.package import read_json
 
     if not version.evaluation:
         raise NotFound(

@@ -17,8 +17,8 @@ from tondo.app.projects.apply.service.loading.unapplied import (
 )
 from tondo.features.definitions.creations import Creation
 from tondo.features.definitions.fingerprint import strip_metadata
-from tondo.features.definitions.library import Definition
 from tondo.features.definitions.serial import to_data
+from tondo.features.definitions.views import Definition
 from tondo.features.findings import Finding
 from tondo.features.system.project_folders import DEFINITIONS_FILE, is_project
 

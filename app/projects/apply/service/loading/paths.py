@@ -35,11 +35,11 @@ from tondo.app.projects.apply.service.loading.unapplied import (
     UnappliedResource,
 )
 from tondo.features.definitions.creations import Creation
-from tondo.features.definitions.library import Definition, Library
+from tondo.features.definitions.library import Library
 from tondo.features.definitions.mistakes.lost_units import lost_unit_warnings
 from tondo.features.definitions.mistakes.units import bare_number_warnings
 from tondo.features.definitions.sources import Source
-from tondo.features.definitions.views import FeatureView
+from tondo.features.definitions.views import Definition, FeatureView
 from tondo.features.durations import Duration
 from tondo.features.findings import Finding
 from tondo.features.system.project_folders import (
