@@ -23,8 +23,6 @@ from tondo.app.catalog.namespaces import (
     NameAllocator,
     defined_names,
     extract_prefix,
-    full_name,
-    kinds_of,
     namespace_for_kind,
     project_prefix,
     strip_project_prefix,
@@ -47,19 +45,6 @@ from tondo.features.definitions.views import (
 )
 from tondo.features.language.derivation import feature_references, rename_refs
 from tondo.features.values.naming import did_you_mean, short_name
-
-__all__ = [
-    "MODEL",
-    "STORED",
-    "STREAM",
-    "TABLE",
-    "VIEW",
-    "Names",
-    "assign_stored_names",
-    "full_name",
-    "kinds_of",
-    "project_qualified_views",
-]
 
 STORED = "*"
 """A placeholder project that turns off name resolution: names are used as stored."""

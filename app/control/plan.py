@@ -12,7 +12,7 @@ from tondo.app.catalog.chains import check_chains
 from tondo.app.catalog.changes import CREATE, DELETE, MEANING, TEXT, UNCHANGED, Delete, Put
 from tondo.app.catalog.default_slo import with_default_slo
 from tondo.app.catalog.definitions import build_library
-from tondo.app.catalog.dependents import direct_dependencies, find_dependents
+from tondo.app.catalog.dependents import find_dependencies, find_dependents
 from tondo.app.catalog.derivations import check_refresh_schedules
 from tondo.app.catalog.experiment_status import has_stopped
 from tondo.app.catalog.language_models import check_language_models
@@ -76,11 +76,6 @@ class Plan:
     changes: tuple[Change, ...]
     writes: tuple[Put | Delete, ...]
     warnings: tuple[Finding, ...] = ()
-
-    @property
-    def empty(self) -> bool:
-        """Whether the plan contains no writes."""
-        return not self.writes
 
     def data(self) -> ChangeSet:
         """Returns the plan as a JSON-serializable dict, with counts per action."""
@@ -271,13 +266,8 @@ def _with_dependencies(
     deployments = (r for r in resources if r.kind == "Deployment" and r.address in hidden_addresses)
     callers = [each for each in visible_resources if each.kind in ("Chain", "Deployment")]
     included_addresses |= {each.address for each in deployments if find_dependents(each, callers)}
-    stack = list(included_addresses)
-    while stack:
-        dependencies = (
-            direct_dependencies(resources_by_address[stack.pop()]) & resources_by_address.keys()
-        ) - included_addresses
-        included_addresses |= dependencies
-        stack += dependencies
+    included = [resources_by_address[address] for address in included_addresses]
+    included_addresses |= {each.address for each in find_dependencies(included, resources)}
     return [each for each in resources if each.address in included_addresses]
 
 
@@ -330,15 +320,3 @@ def _plan_change(
         new_resource.fingerprint,
         effects,
     )
-
-
-__all__ = [
-    "CREATE",
-    "DELETE",
-    "MEANING",
-    "TEXT",
-    "UNCHANGED",
-    "Change",
-    "Plan",
-    "plan",
-]

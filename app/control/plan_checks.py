@@ -5,11 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from tondo.app.catalog.names import TABLE
-from tondo.app.catalog.namespaces import STREAM, defined_names
+from tondo.app.catalog.namespaces import STREAM, TABLE, defined_names
 from tondo.app.catalog.resources import Resource
 from tondo.app.control.consequences import ImpactAnalyzer
-from tondo.app.control.warnings.features import feature_warnings
 from tondo.app.control.warnings.replaced_sources import retention_warnings, successor_warnings
 from tondo.app.control.warnings.units import UnitChecker
 from tondo.app.governance.quotas import over_limit_warnings, replica_quota_warnings
@@ -19,6 +17,7 @@ from tondo.app.serving.deployments import (
     single_gpu_replica_warnings,
     unused_gpu_warnings,
 )
+from tondo.features.definitions.mistakes.features import definition_warnings
 from tondo.features.findings import Finding
 from tondo.features.findings.finding import only_new_proofs, run_checks
 
@@ -53,7 +52,7 @@ _CHECKS: Sequence[Callable[[PlannedState], Iterable[Finding]]] = (
     lambda plan: short_stage_warnings(plan.visible, plan.desired),
     lambda plan: _duplicate_model_warnings(plan.new, plan.desired, plan.hidden),
     lambda plan: plan.units.warnings(plan.hidden),
-    lambda plan: feature_warnings(plan.desired.values()),
+    lambda plan: definition_warnings([(r.address, r.definition) for r in plan.desired.values()]),
     lambda plan: unused_gpu_warnings(plan.new, plan.desired),
     lambda plan: single_gpu_replica_warnings(plan.visible, plan.desired),
     lambda plan: replica_quota_warnings(plan.visible),

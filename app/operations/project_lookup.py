@@ -8,7 +8,7 @@ from functools import cache
 from typing import Any
 
 from tondo.app.catalog.kinds import parse_kind
-from tondo.app.catalog.names import VIEW
+from tondo.app.catalog.namespaces import VIEW
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import TondoError
 from tondo.app.installation.audit_log.record import MLFLOW_KIND

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 
 from tondo.app.access.keys import KeyFile
 from tondo.app.catalog.definitions import extract_views
-from tondo.app.catalog.names import MODEL, VIEW, Names, kinds_of, project_qualified_views
+from tondo.app.catalog.names import Names, project_qualified_views
+from tondo.app.catalog.namespaces import MODEL, VIEW, kinds_of
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.stores.installation import Installation
 

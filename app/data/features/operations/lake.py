@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Annotated
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
-from tondo.app.catalog.names import TABLE
+from tondo.app.catalog.namespaces import TABLE
 from tondo.app.data.features.results.lake import (
     ListedTable,
     MaintainedTable,

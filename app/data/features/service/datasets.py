@@ -11,7 +11,7 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.app.access.roles import Identity
-from tondo.app.catalog.names import TABLE
+from tondo.app.catalog.namespaces import TABLE
 from tondo.app.data.features.service.caller_features import check_readable
 from tondo.app.data.features.service.derived_state import (
     derived_sources_of_table,

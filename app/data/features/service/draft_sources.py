@@ -6,8 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from tondo.app.access.roles import Identity
-from tondo.app.catalog.names import TABLE
-from tondo.app.catalog.namespaces import full_name
+from tondo.app.catalog.namespaces import TABLE, full_name
 from tondo.app.data.features.service.derived_state import (
     check_derived_table,
     derived_sources_of_table,

@@ -11,7 +11,7 @@ from typing import Any
 
 from tondo.app.access.roles import Identity
 from tondo.app.catalog.dependents import direct_dependencies
-from tondo.app.catalog.names import VIEW
+from tondo.app.catalog.namespaces import VIEW
 from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.data.features.service.caller_features import check_readable
 from tondo.app.data.features.service.draft_sources import DraftSources, with_distinct_source_names

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 
 from tondo.app.catalog.definitions import services_reading
-from tondo.app.catalog.names import VIEW
+from tondo.app.catalog.namespaces import VIEW
 from tondo.app.catalog.view_versions import ActiveDefinitions, grids_in_use
 from tondo.app.data.features.results.online import MaterializeResult
 from tondo.app.data.features.service.foreign_versions import check_can_replace

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.served_models import serving_policies
+from tondo.app.catalog.served_models import services_by_family, serving_policies
 from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.data.features.results.online import OutageSnapshot
 from tondo.app.data.features.service.online import materialization_lock
@@ -108,7 +108,7 @@ def _applied_views(
     resources: Sequence[Resource], families: set[str], library: Library
 ) -> Mapping[str, FeatureView]:
     """Returns the views that these families use, keyed by online view id."""
-    services = {r.name: str(r.spec["service"]) for r in resources if r.kind == "ModelFamily"}
+    services = services_by_family(resources)
     views: dict[str, FeatureView] = {}
     for family in sorted(families & services.keys()):
         try:

@@ -7,7 +7,7 @@ from typing import cast
 
 import orjson
 
-from tondo.app.catalog.names import VIEW
+from tondo.app.catalog.namespaces import VIEW
 from tondo.app.data.features.results.statistics import (
     ComputedStatistics,
     FeatureValueStatistics,

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tondo.app.catalog.names import TABLE
+from tondo.app.catalog.namespaces import TABLE
 from tondo.app.catalog.row_origins import RowLineage, origin_summary_entry, origins_from_summary
 from tondo.app.catalog.store import Catalog
 from tondo.app.data.features import (

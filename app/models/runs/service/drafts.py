@@ -15,7 +15,7 @@ from tondo.app.catalog.definitions import (
     refresh_nested_definitions,
 )
 from tondo.app.catalog.documents import to_resource_document
-from tondo.app.catalog.names import full_name
+from tondo.app.catalog.namespaces import full_name
 from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource, read_document
 from tondo.app.errors import BadInput, Conflict, DamagedData
 from tondo.app.installation.compose import Platform

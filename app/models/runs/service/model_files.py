@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from tondo.app.catalog.names import TABLE, Names
+from tondo.app.catalog.names import Names
+from tondo.app.catalog.namespaces import TABLE
 from tondo.app.catalog.production import without_drafts
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.store import Catalog

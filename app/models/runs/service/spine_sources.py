@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from tondo.app.catalog.names import TABLE
+from tondo.app.catalog.namespaces import TABLE
 from tondo.app.errors import DefinitionError
 from tondo.app.installation.stores.definitions import MetadataAndLake
 

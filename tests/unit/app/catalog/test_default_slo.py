@@ -51,4 +51,4 @@ def test_an_old_project_is_unchanged_when_it_is_sent_over_http() -> None:
         "Project", "shop", {"tier": 1, "slo": {"availability": 0.999}}, origin="resources[0]"
     )
     sent = to_resource_document(StoredResource(make("Project", "shop", {"tier": 1}), 0, 0, 0, 0))
-    assert plan([StoredResource(old, 1, 1, 0, 0)], [read_document(sent, "resources[0]")]).empty
+    assert not plan([StoredResource(old, 1, 1, 0, 0)], [read_document(sent, "resources[0]")]).writes

@@ -9,7 +9,8 @@ import pytest
 
 from tests.conftest import Tondo
 from tondo.app.access.roles import Identity, Role
-from tondo.app.catalog.names import Names, assign_stored_names, full_name
+from tondo.app.catalog.names import Names, assign_stored_names
+from tondo.app.catalog.namespaces import full_name
 from tondo.app.catalog.resources import make
 from tondo.app.control.service import build_apply_arguments
 from tondo.app.data.features.operations.features import read_values

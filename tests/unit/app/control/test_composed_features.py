@@ -11,13 +11,13 @@ import yaml
 import tondo as python_api
 import tondo.features as f
 from tondo.app.catalog.resources import resource_from_definition
-from tondo.app.control.warnings.features import feature_warnings
 from tondo.app.control.warnings.topics import topic_warnings
 from tondo.app.data.discovery.service.lineage import lineage_edges
 from tondo.app.data.discovery.service.rows import feature_listing_rows
 from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import open_platform
 from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.mistakes.features import definition_warnings
 from tondo.features.definitions.mistakes.units import bare_number_warnings
 from tondo.features.definitions.serial import to_data, uses_zones
 from tondo.features.offline.checks.empty_features import expired_features
@@ -35,7 +35,7 @@ def warnings_of(feature):
     definition = view(replace(SOURCE, stream="kafka://broker:9092/o", available_at=""), x=feature)
     resource = resource_from_definition(definition)
     return [
-        *feature_warnings([resource]),
+        *definition_warnings([(resource.address, resource.definition)]),
         *topic_warnings(definition),
         *bare_number_warnings(definition),
     ]

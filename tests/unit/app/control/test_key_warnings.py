@@ -6,8 +6,8 @@ import pytest
 
 import tondo.features as f
 from tondo.app.catalog.resources import resource_from_definition
-from tondo.app.control.warnings.features import feature_warnings
 from tondo.app.control.warnings.units import UnitChecker
+from tondo.features.definitions.mistakes.features import definition_warnings
 
 SCHEMA = {"user": str, "payee": str, "x": int, "at": "time", "due": "time"}
 SOURCE = f.Source("s", table="lake.s", event_time="at", schema=SCHEMA)
@@ -17,7 +17,8 @@ X = f.col("x")
 
 def warnings_of(*definitions):
     resources = [*map(resource_from_definition, definitions)]
-    return [*feature_warnings(resources), *UnitChecker([], resources).warnings()]
+    definitions = [(each.address, each.definition) for each in resources]
+    return [*definition_warnings(definitions), *UnitChecker([], resources).warnings()]
 
 
 @pytest.mark.parametrize(

@@ -60,7 +60,7 @@ def test_a_project_gets_no_more_deployments_than_it_may_have() -> None:
         str, lowered.warnings
     )
     changed = make("Deployment", "shop.0", {"family": "shop.0", "deadline": "1s"}, project="shop")
-    assert not plan(_stored(quota, *three), [changed]).empty
+    assert plan(_stored(quota, *three), [changed]).writes
 
 
 def test_resource_limits_apply_with_and_without_a_quota() -> None:
@@ -72,7 +72,7 @@ def test_resource_limits_apply_with_and_without_a_quota() -> None:
     with pytest.raises(DefinitionError, match="limited to 256 partitions"):
         plan([], [made])
     quota = _quota(partitions=400, sources=1)
-    assert not plan(_stored(quota), [made]).empty
+    assert plan(_stored(quota), [made]).writes
     more = replace(
         resource_from_definition(replace(clicks, name="views", partitions=1)), project="shop"
     )
@@ -224,7 +224,7 @@ def test_default_monitors_take_no_quota() -> None:
     (default,) = (change.resource for change in plan_monitor_changes([deployment], []))  # type: ignore[union-attr]
     current = _stored(_quota(monitors=1), deployment, default)
     own = [replace(default, name=name, labels={}) for name in ("one", "two")]
-    assert not plan(current, own[:1]).empty
+    assert plan(current, own[:1]).writes
     for too_many in (own, [replace(each, labels=default.labels) for each in own]):
         with pytest.raises(DefinitionError, match="limited to 1 monitors"):
             plan(current, too_many)

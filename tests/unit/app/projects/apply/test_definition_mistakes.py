@@ -14,8 +14,8 @@ import pytest
 import tondo.features as f
 from tests.support.features.durations import SCHEMA, SOURCE, view
 from tondo.app.catalog.resources import resource_from_definition
-from tondo.app.control.warnings.features import feature_warnings
 from tondo.features.definitions.mistakes.dead_conditions import is_satisfiable
+from tondo.features.definitions.mistakes.features import definition_warnings
 from tondo.features.errors import DefinitionError
 
 N, K, HOUR = f.col("n"), f.col("k"), f.col("at").hour()
@@ -40,7 +40,8 @@ N, K, HOUR = f.col("n"), f.col("k"), f.col("at").hour()
 )
 def test_a_plan_warns(definition: Any, words: str) -> None:
     """Once for each mistake."""
-    (warning,) = feature_warnings([resource_from_definition(definition)])
+    resource = resource_from_definition(definition)
+    (warning,) = definition_warnings([(resource.address, resource.definition)])
     assert words in str(warning)
 
 

@@ -128,7 +128,7 @@ def test_only_tier_1_may_use_reserved_nodes() -> None:
     """Nor may a project leave the tier while it uses them."""
     deployment = _deployment(node_pool="tier-1")
     tier_1, tier_2 = (make("Project", "shop", {"tier": tier}, project="shop") for tier in (1, 2))
-    assert not plan(_stored(tier_1), [deployment]).empty
+    assert plan(_stored(tier_1), [deployment]).writes
     for existing, change in (([tier_2], deployment), ([tier_1, deployment], tier_2)):
         with pytest.raises(DefinitionError, match="not in tier 1"):
             plan(_stored(*existing), [change])
@@ -143,7 +143,7 @@ def test_quotas_count_the_maximum_reservation() -> None:
     """A deployment that predates the quota stays, and may shrink."""
     quota = make("Quota", "teams", {"given": "*", "serving_gpus": 2, "serving_cpus": 8})
     small, medium, large = (_deployment(gpus=1, cpus=1, max_replicas=n) for n in (2, 3, 4))
-    assert not plan(_stored(quota), [small]).empty
+    assert plan(_stored(quota), [small]).writes
     assert replica_usage([small], quota, "shop") == {"servingCpus": 2, "servingGpus": 2}
     for deployment, message in (
         (medium, "2 serving GPUs .* could reserve 3"),
@@ -160,7 +160,7 @@ def test_auto_with_gpus_keeps_the_shared_limits_but_cannot_escape_a_quota() -> N
     deployment = _deployment(replicas="auto", gpus=1)
     assert DeploymentSpec.model_validate(deployment.spec).replica_limits == ReplicaLimits()
     quota = _stored(make("Quota", "teams", {"given": "*", "serving_gpus": 2}))
-    assert not plan(quota, [_deployment(replicas="auto")]).empty
+    assert plan(quota, [_deployment(replicas="auto")]).writes
     with pytest.raises(QuotaTooSmall, match="does not state how many"):
         plan(quota, [deployment])
 
