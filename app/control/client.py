@@ -10,7 +10,6 @@ from typing import Any, Protocol
 from tondo.app.control.service import ControlService
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.installation.cluster import NAMESPACE, Cluster, connect
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.version import RELEASE
 from tondo.training.gallery import (
@@ -102,7 +101,7 @@ class ActorControl:
 class ControlledGallery(Gallery):
     """A model registry that reads the database directly and writes through the control plane."""
 
-    platform: Platform
+    platform: MetadataAndLake
     commands: Control
 
     def create(self, draft: ModelVersion) -> ModelVersion:

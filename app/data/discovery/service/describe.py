@@ -162,6 +162,7 @@ def _describe_service(
 def _describe_source(discovery: DiscoveryContext, library: Library, name: str) -> SourceDescription:
     source = library.source(name)
     schema = source.schema or {}
+    readers = _column_consumers(discovery, [f"column/{name}.{column}" for column in schema])
     description: SourceDescription = {
         "source": name,
         "table": source.table,
@@ -169,8 +170,13 @@ def _describe_source(discovery: DiscoveryContext, library: Library, name: str) -
         "owner": source.owner,
         "description": source.description,
         "columns": dict(schema),
-        **_column_consumers(discovery, [f"column/{name}.{column}" for column in schema]),
+        "features": readers["features"],
+        "services": readers["services"],
+        "models": readers["models"],
+        "deployments": readers["deployments"],
     }
+    if "derivedSources" in readers:
+        description["derivedSources"] = readers["derivedSources"]
     if source.derived is not None:
         description["derived"] = describe_derivation(source.derived)
     return description
@@ -180,7 +186,14 @@ def _describe_column(discovery: DiscoveryContext, ref: str) -> ColumnDescription
     """Describes a source column (by source or table name) or a request field."""
     prefix = ref.partition(".")[0]
     if prefix == "request":
-        return {"column": ref, **_column_consumers(discovery, [f"column/{ref}"])}
+        consumers = _column_consumers(discovery, [f"column/{ref}"])
+        return {
+            "column": ref,
+            "features": consumers["features"],
+            "services": consumers["services"],
+            "models": consumers["models"],
+            "deployments": consumers["deployments"],
+        }
     sources = [a.split("/")[1] for a in discovery.index.addresses() if a.startswith("Source/")]
     column = _find_column(discovery, [prefix], ref) if prefix in sources else None
     if column is None or column[1] not in (column[0].schema or {}):
@@ -231,9 +244,18 @@ def _describe_model(discovery: DiscoveryContext, family: str) -> ModelInputsDesc
 
 def _column_consumers(discovery: DiscoveryContext, nodes: Sequence[str]) -> ColumnReaders:
     """Returns the features that read any of the lineage nodes, and their consumers."""
-    downstream_nodes = {each for node in nodes for each in discovery.index.downstream_nodes(node)}
+    downstream_nodes = {
+        downstream_node
+        for node in nodes
+        for downstream_node in discovery.index.downstream_nodes(node)
+    }
     consumers: DefinitionUsers = downstream_consumers(discovery, nodes)
-    readers: ColumnReaders = {"features": _feature_names(downstream_nodes), **consumers}
+    readers: ColumnReaders = {
+        "features": _feature_names(downstream_nodes),
+        "services": consumers["services"],
+        "models": consumers["models"],
+        "deployments": consumers["deployments"],
+    }
     if names := _names_of_kind("derivation", downstream_nodes):
         readers["derivedSources"] = [name.removesuffix(":*") for name in names]
     return readers

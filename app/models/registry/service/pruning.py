@@ -139,9 +139,9 @@ def prune(platform: Platform, plan: PruningPlan, caller: str) -> int:
         if not find_usage(version := candidate.version)
     ]
     with control(platform, caller) as control_service:
-        gallery = ControlledGallery(platform, control_service)
+        writer = ControlledGallery(platform, control_service)
         for batch in batched(names, _BATCH_SIZE, strict=False):
-            gallery.prune(batch, actor=whoami())
+            writer.prune(batch, actor=whoami())
     artifacts, freed_bytes = platform.artifacts(), 0
     # Copying a home resets file times, so require an age of at most one day.
     cutoff = max(plan.before, platform.clock.now() - DAY)

@@ -114,7 +114,7 @@ def find_family(platform: MetadataStores, name: str) -> Resource | None:
     """Returns an applied model family, or None."""
     with platform.catalog() as catalog:
         stored_family = catalog.find("ModelFamily", name)
-    return stored_family and stored_family.resource
+    return stored_family.resource if stored_family else None
 
 
 def copy_to_run(home: Home, file: Path, run_id: str) -> Path:
