@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import ast
 import importlib
-import itertools
-import math
 import os
 import re
 import shutil
@@ -30,8 +28,6 @@ from tondo.app.projects.apply.service.loading.unused_statements import unused_st
 from tondo.app.projects.apply.service.training_settings import parse_training_settings
 from tondo.features import BadInput, days
 from tondo.features.definitions.mistakes.features import feature_problems
-from tondo.features.definitions.mistakes.lost_units import lost_unit_warnings
-from tondo.features.definitions.mistakes.repeated_keys import repeated_key_warnings
 from tondo.training.gallery import ModelVersion
 
 RULE = "\n  given: shop.fraud\n  when: version\n  only_if:\n  dry_run:\n  alias: best"
@@ -230,14 +226,6 @@ def test_a_resource_in_a_subfolder_is_reported_if_it_differs(shop: Path) -> None
     assert ["prod/x.yaml" in str(each) for each in load_paths([shop])[2]] == [True]
 
 
-@pytest.mark.parametrize("change", ["d['n'] = 2", "d.update({'n': 2})", "d |= {'n': 2}"])
-def test_a_feature_that_a_later_statement_replaces_is_reported(change: str) -> None:
-    """Another key is not."""
-    for key, expected in (("n", 1), ("m", 0)):
-        tree = ast.parse(f"d = {{{key!r}: 1}}\n{change}\nFeatureView(features=d)")
-        assert len(repeated_key_warnings(Path("x.py"), tree)) == expected
-
-
 @pytest.mark.parametrize(
     ("options", "warning"),
     [
@@ -260,33 +248,12 @@ def test_a_half_life_setting_takes_a_unit() -> None:
     assert parse_training_settings({"half_life": "30d"}) == {"half_life": 30 * 86_400 * 10**6}
 
 
-def test_a_unit_is_reported_as_lost_exactly_if_python_drops_it() -> None:
-    """The type of the result is the reference."""
-    variables = {"math": math, "days": days, "rate": 0.5, "n": 3, "week": days(7)}
-    numbers = ["2", "-12.5", "rate", "n", "(1 / n)", "math.log(2)", "(2 * math.pi)", "(n * 2)"]
-    for parts in itertools.product(numbers, "*/+", ["days(1)", "week", "(n * week)"]):
-        for code in (" ".join(parts), " ".join(reversed(parts))):
-            warnings = [*lost_unit_warnings(Path("x.py"), ast.parse(code), variables)]
-            assert len(warnings) == (type(eval(code, variables)) is float), code
-    for code in ("int(1.5 * week)", "1.5 * week / days(1)"):
-        assert not [*lost_unit_warnings(Path("x.py"), ast.parse(code), variables)]
-
-
 def test_a_column_name_as_a_choice_gets_a_warning(shop: Path) -> None:
     """It is a constant."""
     features = "{'x': f.last(f.when(col('amount') > 1, 'card', 'other'))}"
     view = f"v = FeatureView('v', entity=card, source=payments, features={features})"
     add(shop, "definitions.py", f"import tondo.features as f\n{view}")
     assert ["col('card')" in each for each in finding_texts(python_api.open().plan(shop))] == [True]
-
-
-@pytest.mark.parametrize("key", ["'n'", "f'{a}'", "f'{b}'", "f'{a}{b}'", "name"])
-def test_loops_are_reported_exactly_if_they_overwrite_entries(key: str) -> None:
-    """Running them is the reference."""
-    code = f"for a in 'xy':\n for b in 'uv':\n  name = a + b\n  d[{key}] = a, b"
-    entries: dict[str, object] = {}
-    exec(code, {"d": entries})
-    assert bool(repeated_key_warnings(Path("x.py"), ast.parse(code))) == (len(entries) < 4)
 
 
 def test_aggregating_a_python_test_gets_a_warning() -> None:

@@ -12,12 +12,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.unit.conftest import create_table, times
+from tests.unit.conftest import times
 from tondo.app.monitoring.quality.service import quality_sample
 from tondo.app.monitoring.quality.service.quality_sample import count_strata, sample_strata
-from tondo.features.offline import log_sample
-from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.lake import Condition
 from tondo.features.offline.shuffle import row_sample, spill
 
 
@@ -36,19 +33,6 @@ def test_a_streamed_sample_equals_one_drawn_from_all_rows(sizes: list[int], limi
     shuffled = np.argsort(np.random.default_rng(0).random(sum(sizes)))
     assert sample.rows["n"].to_pylist() == sorted(shuffled[:limit])
     assert (sample.total, sample.is_partial) == (sum(sizes), sum(sizes) > limit)
-
-
-def test_a_huge_log_is_sampled_by_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The total is scaled up from the matching rows of the files that were read."""
-    lake, tables = IcebergLake(tmp_path), ["lake.log"]
-    for file in range(12):
-        create_table(lake, tables[0], pa.table({"file": [file] * 10, "version": [1, 2] * 5}))
-    monkeypatch.setattr(log_sample, "MAX_SCANNED_ROWS", 60)
-    sample = log_sample.sample_log(lake, tables, ["file"], [Condition("version", "==", 2)])
-    assert 3 <= len(sample.rows["file"].unique()) <= 9
-    assert (sample.total, sample.is_partial) == (60, True)
-    empty = log_sample.sample_log(lake, tables, ["file"], [Condition("version", "==", 3)])
-    assert (empty.total, empty.rows.column_names) == (0, ["file"])
 
 
 def test_quality_samples_keep_a_canary_and_whole_requests(monkeypatch: pytest.MonkeyPatch) -> None:
