@@ -160,9 +160,11 @@ def _parse_block(fields: FieldReader) -> Part:
         return ToolCall(tool_use_id, name, arguments, fields.unread_fields() or EMPTY_MAPPING)
     if kind == "tool_result":
         call_id, parts = fields.text("tool_use_id"), parse_blocks(fields, "content")
-        return ToolResult(
-            call_id, parts, bool(fields.flag("is_error")), fields.unread_fields() or EMPTY_MAPPING
-        )
+        is_error, extra = bool(fields.flag("is_error")), fields.unread_fields()
+        if extra.get("status") == "failed":
+            is_error = True
+            del extra["status"]
+        return ToolResult(call_id, parts, is_error, extra or EMPTY_MAPPING)
     if kind == "thinking":
         reasoning = Reasoning(fields.text("thinking"), fields.text("signature", ""))
         fields.done()

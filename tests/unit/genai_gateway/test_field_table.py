@@ -159,6 +159,7 @@ VALUES: Json = {
     "response_format": {"type": "json_schema", "json_schema": {"name": "n", "schema": {"a": 1}}},
     "text": {"format": {"type": "json_schema", "name": "n", "schema": {"a": 1}}},
     "reasoning_effort": "low",
+    "resumption": {"type": "enabled"},
     "speed": "fast",
     "stop_sequences": ["x"],
     "thinking": {"type": "adaptive"},
@@ -219,6 +220,32 @@ def test_only_the_allowed_tools_are_offered(path: str) -> None:
     _, (asked,) = exchange(said("anthropic"), path, body, schema="anthropic")
     assert [tool["name"] for tool in asked.json()["tools"]] == ["b"]
     assert asked.json()["tool_choice"] == {"type": "any"}
+
+
+@pytest.mark.parametrize("adapter", ADAPTERS, ids=lambda adapter: adapter.schema)
+def test_the_status_of_a_tool_result(adapter: Adapter) -> None:
+    """One that ends the call is translated. Only Anthropic can keep a call open."""
+
+    def sent(**state: Any) -> Any:
+        call = {"type": "tool_use", "id": "c", "name": "f", "input": {}}
+        result = {"type": "tool_result", "tool_use_id": "c", "content": "x", **state}
+        body = asking("messages", **TOOLS["messages"])
+        body["messages"] = [
+            *body["messages"],
+            {"role": "assistant", "content": [call]},
+            {"role": "user", "content": [result]},
+        ]
+        return adapter.chat(resolve_endpoint("POST", "/v1/messages").surface.read(body), "m")
+
+    if adapter.schema == "anthropic":
+        for status in ("completed", "failed", "running"):
+            (result,) = sent(status=status).body["messages"][-1]["content"]
+            assert (result["status"], "is_error" in result) == (status, False)
+    else:
+        assert sent(status="completed") == sent()
+        assert sent(status="failed") == sent(is_error=True)
+        with pytest.raises(CannotTranslate, match="status"):
+            sent(status="running")
 
 
 def test_sampling_and_reasoning_settings_fit_the_model() -> None:
