@@ -18,8 +18,8 @@ from numpy.typing import NDArray
 
 from tondo.features.durations import HOUR
 from tondo.features.errors import NotFound, Unavailable
-from tondo.features.online import Served
 from tondo.features.online.blocks import ServedBlock
+from tondo.features.online.served import Served
 from tondo.features.system import fibers
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import current_deadline

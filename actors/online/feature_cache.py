@@ -19,8 +19,8 @@ from tondo.actors.detached import NAMESPACE, detached_actor
 from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError, Unavailable
 from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
-from tondo.features.online.tiers import Breaker
 from tondo.features.system import fibers
+from tondo.features.system.breaker import Breaker
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import NO_DEADLINE, current_deadline
 from tondo.serving.capacity.node_pools import SERVING_NODE_SELECTOR

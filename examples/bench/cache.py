@@ -25,7 +25,7 @@ from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.invalidation import MAX_LAG_US, ChangeFeed
 from tondo.features.online.store import EntityCells, Head, OnlineReads, Version
-from tondo.features.online.tiers import CachedReads, MemoryTier, shared_cache_ttl
+from tondo.features.online.tiers.cached import CachedReads, MemoryTier, shared_cache_ttl
 from tondo.features.online.view_ids import view_id
 from tondo.features.testing import ManualClock
 from tondo.features.values.keys import key_bytes

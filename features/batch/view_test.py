@@ -39,9 +39,14 @@ from tondo.features.language.compile_row import compile_row
 from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import Expr
 from tondo.features.language.types import NULL, infer_dtype
-from tondo.features.language.units import Units, quantity_of_test_value
+from tondo.features.language.units.conversion import Units
 from tondo.features.language.units.map_keys import guess_keys
-from tondo.features.language.units.quantities import PLAUSIBLE_TIME_RANGE, Origin, Quantity
+from tondo.features.language.units.quantities import (
+    PLAUSIBLE_TIME_RANGE,
+    Origin,
+    Quantity,
+    quantity_of_test_value,
+)
 from tondo.features.language.values import validate_value
 from tondo.features.reading.casts import arrow_type_kind, cast_column
 from tondo.features.reading.column import BadColumn, ColumnContext

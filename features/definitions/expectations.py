@@ -15,7 +15,7 @@ from tondo.features.language.derivation import error_context
 from tondo.features.language.expressions import Expr, uses_query_time
 from tondo.features.language.python_calls import calls_python
 from tondo.features.language.types import infer_dtype
-from tondo.features.language.units import Units
+from tondo.features.language.units.conversion import Units
 from tondo.features.values.checks import as_name_tuple, check_type, set_fields, validate_duration
 from tondo.features.values.dtypes import DType
 from tondo.features.values.frozen import ByValue, FrozenMap

@@ -10,7 +10,7 @@ from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Expr
 from tondo.features.language.types import infer_dtype
-from tondo.features.language.units import Units
+from tondo.features.language.units.conversion import Units
 from tondo.features.values.dtypes import DType
 
 _SCALAR_TYPES = ("int", "float", "str", "time", "bool")

@@ -43,7 +43,7 @@ from tondo.features.language.expressions import (
 )
 from tondo.features.language.previous import reject_previous
 from tondo.features.language.python_calls import calls_python
-from tondo.features.language.units import Units
+from tondo.features.language.units.conversion import Units
 from tondo.features.values.checks import (
     as_name_tuple,
     check_choice,

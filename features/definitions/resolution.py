@@ -36,7 +36,8 @@ from tondo.features.language.derivation import (
     with_dependencies,
 )
 from tondo.features.language.expressions import Call, Expr, Ref
-from tondo.features.language.units import Quantity, Units
+from tondo.features.language.units.conversion import Units
+from tondo.features.language.units.quantities import Quantity
 from tondo.features.language.values import validate_value
 from tondo.features.values.dtypes import DType
 from tondo.features.values.frozen import FrozenMap, structural_key

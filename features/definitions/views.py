@@ -52,7 +52,8 @@ from tondo.features.language.expressions import Expr, reject_incomplete_when, to
 from tondo.features.language.internal_names import public_name
 from tondo.features.language.previous import reject_previous, uses_previous, without_previous
 from tondo.features.language.python_calls import RecordCall
-from tondo.features.language.units import Quantity, Units, has_microsecond_suffix
+from tondo.features.language.units.conversion import Units
+from tondo.features.language.units.quantities import Quantity, has_microsecond_suffix
 from tondo.features.values.checks import (
     as_name_tuple,
     check_choice,

@@ -5,7 +5,8 @@ from __future__ import annotations
 import itertools
 from collections.abc import Mapping, Sequence
 
-from tondo.features.derived.database import column_list, open_database, quote
+from tondo.features.derived.connection import quote
+from tondo.features.derived.database import column_list, open_database
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.durations import DAY
 from tondo.features.values.time_ranges import Ranges, merge

@@ -23,7 +23,6 @@ from tondo.features.derived.recomputation import RowFiles
 from tondo.features.errors import BadInput, Unavailable
 from tondo.features.offline.tables.event_files import escape_name
 
-__all__ = ["column_list", "open_database", "query_batches", "quote", "select_rows"]
 _BATCH_ROWS = 1 << 16
 
 

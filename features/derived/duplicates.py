@@ -8,7 +8,8 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.definitions.sources import Source
-from tondo.features.derived.database import column_list, open_database, quote, select_rows
+from tondo.features.derived.connection import quote
+from tondo.features.derived.database import column_list, open_database, select_rows
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.derived.row_files import read_row_groups, scratch_layout
 from tondo.features.errors import BadInput

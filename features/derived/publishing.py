@@ -10,7 +10,8 @@ import pyarrow as pa
 
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.computation import Computation
-from tondo.features.derived.database import open_database, query_batches, quote
+from tondo.features.derived.connection import quote
+from tondo.features.derived.database import open_database, query_batches
 from tondo.features.derived.duplicates import check_unique
 from tondo.features.derived.output import VIOLATION_COLUMN
 from tondo.features.derived.recomputation import RowFiles

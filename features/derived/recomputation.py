@@ -9,8 +9,6 @@ from typing import Protocol
 from tondo.features.definitions.sources import Source
 from tondo.features.values.time_ranges import TimeRange
 
-__all__ = ["History", "Recomputation", "RowFiles", "TimeRange"]
-
 
 @dataclass(frozen=True, slots=True)
 class RowFiles:

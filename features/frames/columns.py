@@ -31,7 +31,7 @@ from tondo.features.frames.values import (
     python_value,
     value_to_string,
 )
-from tondo.features.language.units import has_microsecond_suffix
+from tondo.features.language.units.quantities import has_microsecond_suffix
 
 CONVERSION_ERRORS = (TypeError, ValueError, OverflowError, NotImplementedError, pa.ArrowException)
 """The exceptions that Arrow raises for values it cannot convert."""

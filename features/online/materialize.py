@@ -39,7 +39,7 @@ from tondo.features.online.loading.incremental import (
     IncrementalLoad,
     TailRecorder,
 )
-from tondo.features.online.placement import PlacedStore
+from tondo.features.online.placement.store import PlacedStore
 from tondo.features.online.recomputing.boundaries import record_boundary
 from tondo.features.online.store import OnlineStore, TailSummary, Version
 from tondo.features.online.view_ids import first_version_number, view_id

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from time import monotonic
 
-from tondo.features.online import Served
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.function_calls import CallBatch, Failures
+from tondo.features.online.served import Served
 from tondo.serving.functions.failure_log import WINDOW_S, FailureLog
 from tondo.serving.functions.host import FunctionHost
 

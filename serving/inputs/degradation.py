@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from tondo.features.online import Served
 from tondo.features.online.blocks import ServedBlock
+from tondo.features.online.served import Served
 from tondo.serving.inputs.fields import format_rfc3339
 from tondo.serving.results import PredictionDegradation
 

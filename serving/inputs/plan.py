@@ -13,7 +13,7 @@ from tondo.features.definitions.horizon import FORECAST_TIME, HORIZON_FIELD
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput
-from tondo.features.online import Served
+from tondo.features.online.served import Served
 from tondo.serving.inputs.body import MAX_ROWS, Request, Row, read_request
 from tondo.serving.inputs.fields import (
     Field,

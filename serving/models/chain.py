@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from tondo.features.errors import BadInput
-from tondo.features.online import Served
+from tondo.features.online.served import Served
 from tondo.serving.inputs.body import Request, Row
 from tondo.serving.inputs.degradation import Degradation
 from tondo.serving.inputs.fields import Field, suggest_names

@@ -10,7 +10,7 @@ from functools import lru_cache, partial
 import orjson
 
 from tondo.features.errors import BadInput, DeadlinePassed, Unavailable
-from tondo.features.online import Served
+from tondo.features.online.served import Served
 from tondo.features.system.deadline import current_deadline
 from tondo.serving.errors import (
     CannotLog,

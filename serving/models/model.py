@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 import numpy as np
 from numpy.typing import NDArray
 
-from tondo.features.online import Served
 from tondo.features.online.blocks import ServedBlock
+from tondo.features.online.served import Served
 from tondo.features.system.deadline import current_deadline
 from tondo.features.values.dtypes import DType
 from tondo.serving.arms.split import CURRENT_ARM

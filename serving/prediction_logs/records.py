@@ -23,8 +23,8 @@ import numpy as np
 import orjson
 import pyarrow as pa
 
-from tondo.features.online import Served
 from tondo.features.online.blocks import ServedBlock
+from tondo.features.online.served import Served
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.serving.callers import CALLER
 from tondo.serving.inputs.plan import RequestShape

@@ -12,8 +12,8 @@ from tondo.features.compiled import native
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.language.columns import NUMPY_DTYPES, MaskedColumn, from_array, storage_type
 from tondo.features.language.compile_columns import compile_masked
-from tondo.features.online import Served
 from tondo.features.online.blocks import IS_FLOAT, IS_INT, PACKED_VALUE, ServedBlock
+from tondo.features.online.served import Served
 from tondo.training.package.arrays import Ints
 from tondo.training.package.candidates.plan import CandidatePlan
 from tondo.training.package.columns import output_types

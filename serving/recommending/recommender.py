@@ -11,8 +11,8 @@ from typing import Any
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import Unavailable
 from tondo.features.language.expressions import Col
-from tondo.features.online import Served
 from tondo.features.online.blocks import ServedBlock
+from tondo.features.online.served import Served
 from tondo.features.system.deadline import current_deadline
 from tondo.serving.errors import UnknownExclusions
 from tondo.serving.inputs.degradation import Degradation, compute_degradation

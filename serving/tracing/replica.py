@@ -19,7 +19,7 @@ from opentelemetry.semconv.attributes.http_attributes import (
 from opentelemetry.trace import Span, SpanKind, StatusCode
 
 from tondo.features.errors import TondoError
-from tondo.features.online import Served
+from tondo.features.online.served import Served
 from tondo.serving.inputs.call import Call, Response
 from tondo.serving.models.desired import DesiredModel
 from tondo.serving.models.model import FeatureRowReader, LoadedModel, MatrixScorer

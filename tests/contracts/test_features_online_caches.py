@@ -13,7 +13,7 @@ from tests.support.features.online_scripts import Script, run_beside, scripts
 from tondo.features.durations import SECOND
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import EntityCells, OnlineReads, OnlineStore, Version
-from tondo.features.online.tiers import CachedReads, MemoryTier
+from tondo.features.online.tiers.cached import CachedReads, MemoryTier
 from tondo.features.testing import ManualClock
 
 LIFE = 300 * SECOND

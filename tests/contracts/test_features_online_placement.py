@@ -11,7 +11,9 @@ from tests.support.features.placement import BatchMoves, FaultyStore, StreamMove
 from tests.support.features.refresh_contract import RefreshContract
 from tondo.features.errors import NotFound, Unavailable
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.placement import PlacedStore, Placement, markers
+from tondo.features.online.placement import markers
+from tondo.features.online.placement.locator import Placement
+from tondo.features.online.placement.store import PlacedStore
 from tondo.features.online.store import Version
 
 

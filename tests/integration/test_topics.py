@@ -31,10 +31,11 @@ from tondo.features.stream.classifier import POSITIONS_FIELD
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.stream.kafka.connection import Access, KafkaConnection
 from tondo.features.stream.topics.conversion import MessageConverter
-from tondo.features.stream.topics.decoding import Registry, decoder
+from tondo.features.stream.topics.decoding import decoder
 from tondo.features.stream.topics.feed import TopicFeed
 from tondo.features.stream.topics.history import TopicHistory
 from tondo.features.stream.topics.reader import TopicReader
+from tondo.features.stream.topics.registry import Registry
 from tondo.features.system.clock import SystemClock
 
 pytestmark = pytest.mark.kafka

@@ -15,12 +15,12 @@ from hypothesis import strategies as st
 from tests.support.features.history import REQUESTS, Event, History, histories, logged, same
 from tondo.features.offline.join import join_table
 from tondo.features.offline.shuffle import spill
-from tondo.features.online import Served
 from tondo.features.online.consistency import ConsistencyReport, check_in_chunks, compare_column
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.recomputing import served_events
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.features.online.recomputing.served_events import ChunkReader
+from tondo.features.online.served import Served
 from tondo.features.testing import ManualClock
 
 LONG = 10**12

@@ -33,11 +33,12 @@ from tondo.features.offline.joining import staged_join
 from tondo.features.offline.joining.join_work import JoinJob
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.tables.event_files import EventFile, EventFiles
-from tondo.features.online import NOWHERE, consistency
+from tondo.features.online import consistency
 from tondo.features.online.lake_reads import LakeReads
 from tondo.features.online.materialize import materialize
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
+from tondo.features.online.served import NOWHERE
 from tondo.features.values.dtypes import to_arrow
 
 SOURCE, TIME = source(2, 15_000, "id"), REQUEST_TIME_COLUMN

@@ -22,9 +22,9 @@ from tests.support.features.history import (
 from tests.support.features.oracle import answer
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.offline.join import join_table
-from tondo.features.online import Position, Served
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
+from tondo.features.online.served import Position, Served
 from tondo.features.testing import ManualClock
 
 CUTS = st.tuples(st.integers(10_000, 16_000), st.integers(16_000, 24_000))

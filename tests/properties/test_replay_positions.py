@@ -20,10 +20,10 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_table_spec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online import Position
 from tondo.features.online.consistency import LoggedRows
 from tondo.features.online.position_join import join
 from tondo.features.online.recomputing.positions import AT_REQUEST_TIME, REQUEST_TIME_COLUMN
+from tondo.features.online.served import Position
 from tondo.features.testing import ManualClock
 
 pytestmark = pytest.mark.thorough

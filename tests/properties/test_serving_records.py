@@ -10,8 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.logged import logged
-from tondo.features.online import Served
-from tondo.features.online.served import Position
+from tondo.features.online.served import Position, Served
 from tondo.serving.inputs.degradation import Degradation
 from tondo.serving.inputs.fields import compile_field
 from tondo.serving.inputs.plan import RequestShape

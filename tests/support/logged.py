@@ -6,7 +6,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from tondo.features.online import Served
+from tondo.features.online.served import Served
 from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.fields import compile_field
 from tondo.serving.inputs.plan import RequestShape

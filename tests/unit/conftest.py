@@ -23,7 +23,7 @@ from tests.conftest import Tondo
 from tests.support.loopback import on_port
 from tests.support.training.learnable_flights import START, flights_plan
 from tondo.features.offline.lake import Lake, TableSpec
-from tondo.features.online import Position, Served
+from tondo.features.online.served import Position, Served
 from tondo.features.system.deadline import NO_DEADLINE, set_deadline
 from tondo.features.system.request_caller import CURRENT_CALLER
 from tondo.features.testing import ManualClock

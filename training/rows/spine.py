@@ -18,7 +18,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.durations import FOREVER
 from tondo.features.errors import BadInput
 from tondo.features.language.expressions import Expr
-from tondo.features.language.units import Units
+from tondo.features.language.units.conversion import Units
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.freshness import DataEnd, complete_until
 from tondo.features.offline.lake import Condition, Lake

@@ -14,7 +14,8 @@ from tondo.features.online.backends import ONLINE_STORES
 from tondo.features.stream.backends import pin_log_backend
 
 if TYPE_CHECKING:
-    from tondo.features.online.placement import PlacedStore, Placement
+    from tondo.features.online.placement.locator import Placement
+    from tondo.features.online.placement.store import PlacedStore
     from tondo.features.online.reads.invalidation import ChangeFeed
     from tondo.features.online.redis import RedisTier
     from tondo.features.online.store import OnlineReads, OnlineStore
@@ -40,14 +41,14 @@ class OnlineStores(Installation):
 
     def online(self) -> PlacedStore:
         """Opens the online store, which routes each view to one of the configured stores."""
-        from tondo.features.online.placement import PlacedStore
+        from tondo.features.online.placement.store import PlacedStore
 
         # Even a single store is wrapped, because it may contain redirects for views that moved.
         stores = {name: self.online_backend(name) for name in self.settings.online.stores}
         return PlacedStore(stores, self._placement())
 
     def _placement(self) -> Placement:
-        from tondo.features.online.placement import Placement
+        from tondo.features.online.placement.locator import Placement
 
         return Placement(self.settings.online.store, self.settings.online.store_by_view)
 
@@ -95,7 +96,8 @@ class OnlineStores(Installation):
 
     def cached_reads(self, store: OnlineReads, changes: ChangeFeed) -> OnlineReads:
         """Wraps an online store reader in the configured shared cache tiers."""
-        from tondo.features.online.tiers import BatchedTier, CachedReads
+        from tondo.features.online.tiers.batched import BatchedTier
+        from tondo.features.online.tiers.cached import CachedReads
 
         settings, reader = self.settings.online, store
         if settings.cache_actors:
@@ -126,7 +128,7 @@ class OnlineStores(Installation):
 
     def cache_actor_reads(self) -> OnlineReads:
         """Returns an online store reader with an in-memory cache, for feature cache actors."""
-        from tondo.features.online.tiers import CachedReads, MemoryTier
+        from tondo.features.online.tiers.cached import CachedReads, MemoryTier
 
         ttl_us = int(self.settings.online.shared_cache_s * SECOND)
         tier = MemoryTier(self.clock)
@@ -138,14 +140,15 @@ class OnlineStores(Installation):
 
     def store_reads(self) -> OnlineReads:
         """Returns an online store reader; each server gets timeouts and its own circuit breaker."""
-        from tondo.features.online.placement import PlacedReads
+        from tondo.features.online.placement.reads import PlacedReads
 
         stores = {name: self._backend_reads(name) for name in self.settings.online.stores}
         return PlacedReads(stores, self._placement())
 
     def _backend_reads(self, name: str) -> OnlineReads:
-        from tondo.features.online.tiers import BatchedReads, Breaker, DeadlineReads, GuardedReads
-        from tondo.features.online.tiers.breaker import MAX_WAIT_US
+        from tondo.features.online.tiers.batched import BatchedReads
+        from tondo.features.online.tiers.breaker import MAX_WAIT_US, DeadlineReads, GuardedReads
+        from tondo.features.system.breaker import Breaker
 
         settings, backend = self.settings.online, ONLINE_STORES[name]
         if backend.server is None:

@@ -23,13 +23,9 @@ from tondo.features.errors import DefinitionError
 from tondo.features.findings import Finding
 from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import DurationLit, Expr, Lit
-from tondo.features.language.units import (
-    Findings,
-    Quantity,
-    Units,
-    has_microsecond_suffix,
-    looks_like_microseconds,
-)
+from tondo.features.language.units.conversion import Units
+from tondo.features.language.units.findings import Findings, looks_like_microseconds
+from tondo.features.language.units.quantities import Quantity, has_microsecond_suffix
 from tondo.features.values.checks import (
     BareNumber,
     duration_hint,

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 import pyarrow as pa
 
 from tondo.features.definitions.sources import Source
-from tondo.features.derived.database import quote
+from tondo.features.derived.connection import quote
 from tondo.features.derived.leaks.nudges import NudgedResults
 from tondo.features.derived.leaks.tables import (
     Database,

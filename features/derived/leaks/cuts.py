@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from itertools import chain, zip_longest
 
 from tondo.features.definitions.sources import Source
-from tondo.features.derived.database import quote
+from tondo.features.derived.connection import quote
 from tondo.features.derived.leaks.profile import Profile, SharedKey
 from tondo.features.derived.leaks.scouts import Suspects
 from tondo.features.derived.leaks.tables import (

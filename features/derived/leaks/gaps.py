@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from tondo.features.derived.database import quote
+from tondo.features.derived.connection import quote
 from tondo.features.derived.leaks.profile import Profile
 from tondo.features.derived.leaks.tables import Database, fetch_value, input_view, open_tables
 from tondo.features.derived.recomputation import RowFiles

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.sources import Source
-from tondo.features.derived.database import quote
+from tondo.features.derived.connection import quote
 from tondo.features.derived.leaks.comparison import Difference
 from tondo.features.derived.leaks.profile import Profile
 from tondo.features.derived.leaks.tables import input_view, open_tables

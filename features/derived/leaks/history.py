@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from tondo.features.definitions.derivations import Select
-from tondo.features.derived.database import quote
+from tondo.features.derived.connection import quote
 from tondo.features.derived.leaks.profile import Profile
 from tondo.features.derived.leaks.replay import Replay
 from tondo.features.derived.leaks.tables import Database, fetch_value, input_view, open_tables

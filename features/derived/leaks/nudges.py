@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tondo.features.derived.database import quote
+from tondo.features.derived.connection import quote
 from tondo.features.derived.leaks.tables import columns_of, write_variants
 from tondo.features.derived.recomputation import RowFiles
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from tondo.features.definitions.sources import Source
-from tondo.features.derived.database import quote
+from tondo.features.derived.connection import quote
 from tondo.features.derived.leaks.tables import (
     Database,
     columns_of,

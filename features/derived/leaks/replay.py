@@ -15,10 +15,10 @@ from tondo.features.derived.leaks.nudges import NudgedResults, write_nudged
 from tondo.features.derived.leaks.profile import profile_tables
 from tondo.features.derived.leaks.tables import columns_of
 from tondo.features.derived.leaks.tolerances import estimate_tolerances, widen_for_noise
-from tondo.features.derived.recomputation import History, Recomputation, RowFiles, TimeRange
+from tondo.features.derived.recomputation import History, Recomputation, RowFiles
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
-from tondo.features.values.time_ranges import widen
+from tondo.features.values.time_ranges import TimeRange, widen
 
 # A tie between two rows survives each shuffle with a probability of one half.
 _SHUFFLES_FOR_FEW_ROWS, _SHUFFLES_FOR_MANY_ROWS = 6, 2

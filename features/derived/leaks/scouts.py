@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 
-from tondo.features.derived.database import quote
+from tondo.features.derived.connection import quote
 from tondo.features.derived.leaks.replay import RecomputationFailed, Replay, Selection
 from tondo.features.derived.leaks.tables import fetch_value, open_tables, write_variants
 from tondo.features.derived.recomputation import RowFiles

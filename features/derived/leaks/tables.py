@@ -9,7 +9,8 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.features.definitions.sources import Source
-from tondo.features.derived.database import column_list, open_database, query_batches, quote
+from tondo.features.derived.connection import quote
+from tondo.features.derived.database import column_list, open_database, query_batches
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.derived.row_files import scratch_layout
 

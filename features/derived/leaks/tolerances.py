@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 
 from tondo.features.definitions.derivations import RayData
-from tondo.features.derived.database import quote
+from tondo.features.derived.connection import quote
 from tondo.features.derived.leaks.tables import fetch_table, open_tables
 from tondo.features.derived.recomputation import RowFiles
 

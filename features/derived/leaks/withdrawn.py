@@ -15,7 +15,7 @@ from dataclasses import replace
 
 import pyarrow as pa
 
-from tondo.features.derived.database import quote
+from tondo.features.derived.connection import quote
 from tondo.features.derived.leaks.messages import superseded_error, vanished_error
 from tondo.features.derived.leaks.profile import SharedKey
 from tondo.features.derived.leaks.replay import Replay, Selection

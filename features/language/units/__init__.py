@@ -7,20 +7,3 @@ It is idempotent and leaves other expressions, and their fingerprints, unchanged
 An expression is rejected only if it is certainly wrong. If its correctness depends on a column's
 unit, it is evaluated as written and a warning is reported.
 """
-
-from tondo.features.language.units.conversion import Units
-from tondo.features.language.units.findings import Findings, looks_like_microseconds
-from tondo.features.language.units.quantities import (
-    Quantity,
-    has_microsecond_suffix,
-    quantity_of_test_value,
-)
-
-__all__ = [
-    "Findings",
-    "Quantity",
-    "Units",
-    "has_microsecond_suffix",
-    "looks_like_microseconds",
-    "quantity_of_test_value",
-]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -17,9 +17,6 @@ from tondo.features.offline.shuffle.exchange import open_partition
 from tondo.features.reading.piece import row_ranges
 from tondo.features.system.lake_files import read_with_prefetch, resolve_file_system
 from tondo.features.values.dtypes import to_arrow
-
-if TYPE_CHECKING:
-    pass
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pyarrow as pa
 
@@ -20,10 +20,6 @@ from tondo.features.offline.tables.event_files import (
     group_files,
 )
 from tondo.features.values.dtypes import from_arrow
-
-if TYPE_CHECKING:
-    pass
-
 
 _MAX_BATCH_ROWS = 500_000
 """The maximum rows per batch of files. Batched reads are faster than single ones."""

@@ -15,8 +15,6 @@ from tondo.features.stream.topics.logical import (
 from tondo.features.stream.topics.registry import RegisteredSchema, Registry
 from tondo.features.system.extras import module_install_hint
 
-__all__ = ["Decode", "Headers", "KafkaMessage", "Registry", "decoder"]
-
 Headers = Sequence[tuple[str, bytes | None]]
 _ID_MAGIC_BYTE, _GUID_MAGIC_BYTE = b"\0", b"\1"
 _PREFIX_SIZES = {_ID_MAGIC_BYTE: 5, _GUID_MAGIC_BYTE: 17}

@@ -6,7 +6,7 @@ from tests.support.logged import logged
 from tests.support.training.learnable_flights import START
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.features.online import Served
+from tondo.features.online.served import Served
 from tondo.features.testing import ManualClock
 from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import request_shape

@@ -16,7 +16,7 @@ from tondo.features.online.copying.store import FeatureCopy
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.invalidation import ChangeFeed
 from tondo.features.online.store import Head, Version
-from tondo.features.online.tiers import CachedReads
+from tondo.features.online.tiers.cached import CachedReads
 from tondo.features.online.view_ids import view_id
 from tondo.features.testing import ManualClock
 from tondo.features.values.keys import key_bytes

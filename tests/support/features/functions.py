@@ -14,7 +14,7 @@ from tondo.features.language.columns import storage_type
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.types import infer_dtype
-from tondo.features.language.units import Units
+from tondo.features.language.units.conversion import Units
 from tondo.features.values.dtypes import DType, to_arrow
 
 ERROR = "the state error"

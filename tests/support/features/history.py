@@ -41,12 +41,11 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_table_spec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online import Served
 from tondo.features.online.consistency import LoggedRows
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
-from tondo.features.online.served import Position
+from tondo.features.online.served import Position, Served
 from tondo.features.online.store import Head, Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.values.dtypes import to_arrow

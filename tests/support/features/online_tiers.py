@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tondo.features.errors import Unavailable
-from tondo.features.online.tiers import MemoryTier
-from tondo.features.online.tiers.cached import CacheItem
+from tondo.features.online.tiers.cached import CacheItem, MemoryTier
 from tondo.features.testing import ManualClock
 
 

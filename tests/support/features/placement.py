@@ -11,7 +11,9 @@ from tondo.features.errors import Unavailable
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import materialize
-from tondo.features.online.placement import PlacedStore, Placement, markers
+from tondo.features.online.placement import markers
+from tondo.features.online.placement.locator import Placement
+from tondo.features.online.placement.store import PlacedStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.view_ids import view_id
 

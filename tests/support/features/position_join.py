@@ -12,9 +12,9 @@ from tondo.app.serving.replay.service.log_json import parse_positions
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.shuffle.exchange import write_parts
-from tondo.features.online import NOWHERE
 from tondo.features.online.consistency import LoggedRows, compare_column
 from tondo.features.online.position_join.join import PositionJoin
+from tondo.features.online.served import NOWHERE
 from tondo.serving.inputs.plan import serialize_position
 
 

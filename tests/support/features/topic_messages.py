@@ -13,7 +13,8 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from tondo.features import Source
 from tondo.features.stream.topics.conversion import MessageConverter
-from tondo.features.stream.topics.decoding import KafkaMessage, Registry, decoder
+from tondo.features.stream.topics.decoding import KafkaMessage, decoder
+from tondo.features.stream.topics.registry import Registry
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 

@@ -15,7 +15,7 @@ from tests.support.serving.tables import ARROW
 from tests.unit.conftest import BODY
 from tondo.features.durations import SECOND
 from tondo.features.errors import Unavailable
-from tondo.features.online import Served
+from tondo.features.online.served import Served
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredModel, DesiredState
 

@@ -15,7 +15,7 @@ from tests.support.training.learnable_flights import START, flights_plan
 from tests.unit.conftest import BODY
 from tondo.features.errors import BadInput, NotFound
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online import Served
+from tondo.features.online.served import Served
 from tondo.serving.errors import CannotLog, UnknownModel
 from tondo.serving.inputs.degradation import NO_DEGRADATION, compute_degradation
 from tondo.serving.inputs.policy import ServingPolicy

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pytest
 
 from tests.support.logged import bare, kept
-from tondo.features.online import Served
+from tondo.features.online.served import Served
 from tondo.serving.models.model import RespondingVersion
 from tondo.serving.prediction_logs.records import build_batch_origin, pack_batch, pack_entry
 from tondo.serving.prediction_logs.spool import SpoolCommitter, SpoolSink

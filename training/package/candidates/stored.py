@@ -17,7 +17,7 @@ import orjson
 
 from tondo.features.durations import FOREVER
 from tondo.features.errors import BadInput, DamagedData, Unavailable
-from tondo.features.online.placement import PlacedStore
+from tondo.features.online.placement.store import PlacedStore
 from tondo.features.online.scanning import read_version, version_changed_error
 from tondo.features.online.store import Cell, OnlineReads, OnlineStore, Version
 from tondo.training.package.candidates.index import ItemIndex

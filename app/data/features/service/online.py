@@ -43,13 +43,13 @@ from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
 from tondo.features.offline.joining.snapshots import resolve_snapshots
 from tondo.features.offline.joining.staged_join import StageRunner
-from tondo.features.online import Served
 from tondo.features.online.freshness import Freshness
 from tondo.features.online.lake_reads import LakeReads
 from tondo.features.online.materialize import ApproveCallback
 from tondo.features.online.materialize import materialize as materialize_view
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.staleness import FreshnessCheck, LatestFreshness
+from tondo.features.online.served import Served
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.clock import Clock

@@ -14,7 +14,7 @@ from tondo.features.system.file_locks import is_locked
 from tondo.features.values.naming import did_you_mean
 
 if TYPE_CHECKING:
-    from tondo.features.online.placement import PlacedStore
+    from tondo.features.online.placement.store import PlacedStore
 
 
 class PlacementProblem(NamedTuple):

@@ -17,9 +17,9 @@ from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.log_sample import sample_log
 from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.offline.tables.maintenance import MaintainedLake
-from tondo.features.online import NOWHERE, Position
 from tondo.features.online.consistency import LoggedRows
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
+from tondo.features.online.served import NOWHERE, Position
 from tondo.features.values.dtypes import to_arrow
 from tondo.serving.arms.split import SHADOW
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, table_name

@@ -17,8 +17,8 @@ from tondo.features.system.file_locks import open_locked
 from tondo.features.values.topic_urls import parse_topic_url
 
 if TYPE_CHECKING:
-    from tondo.features.stream.topics.decoding import Registry
     from tondo.features.stream.topics.feed import TopicFeed
+    from tondo.features.stream.topics.registry import Registry
 
 
 def open_feed(home: str, partition: int, source: Source) -> TopicFeed:
@@ -57,7 +57,7 @@ def _lock_until_exit(path: Path) -> BinaryIO:
 
 
 def _open_schema_registry(settings: StreamSettings) -> Registry | None:
-    from tondo.features.stream.topics.decoding import Registry
+    from tondo.features.stream.topics.registry import Registry
 
     if not settings.registry_url:
         return None

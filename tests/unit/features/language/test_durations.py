@@ -36,7 +36,7 @@ from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.serial import to_data
 from tondo.features.errors import DefinitionError
 from tondo.features.language.compile_row import compile_row
-from tondo.features.language.units import Units
+from tondo.features.language.units.conversion import Units
 from tondo.features.values.timestamps import to_epoch_micros
 
 

@@ -18,7 +18,7 @@ from tests.support.features.functions import parse_example, run_example
 from tondo.features import col, days, ref
 from tondo.features.definitions.mistakes.features import feature_problems
 from tondo.features.language.functions.registry import FUNCTIONS
-from tondo.features.language.units import Units
+from tondo.features.language.units.conversion import Units
 from tondo.features.offline.checks.constant_search import ConstantSearch, run_searches
 from tondo.features.offline.checks.value_origins import TableScanner, ValueOrigin
 

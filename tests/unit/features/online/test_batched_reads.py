@@ -13,16 +13,11 @@ from tondo.features.errors import DamagedData, DeadlinePassed
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.erasure_mask import StaleView, ViewMask
 from tondo.features.online.store import Version
-from tondo.features.online.tiers import (
-    BatchedReads,
-    BatchedTier,
-    Breaker,
-    CachedReads,
-    DeadlineReads,
-    GuardedReads,
-    MemoryTier,
-)
+from tondo.features.online.tiers.batched import BatchedReads, BatchedTier
+from tondo.features.online.tiers.breaker import DeadlineReads, GuardedReads
+from tondo.features.online.tiers.cached import CachedReads, MemoryTier
 from tondo.features.system import fibers
+from tondo.features.system.breaker import Breaker
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.deadline import Deadline, set_deadline
 

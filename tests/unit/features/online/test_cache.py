@@ -17,11 +17,11 @@ from tests.support.features.online_world import (
 from tondo.features import FeatureView, Library, col, count, last, resolve
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.durations import DAY, FOREVER, HOUR, MINUTE, SECOND
-from tondo.features.online import Position
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.cache import CacheBudget, CachedEntity, CellCache
 from tondo.features.online.reads.invalidation import ChangeFeed
+from tondo.features.online.served import Position
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 from tondo.serving.inputs.degradation import compute_degradation

@@ -8,9 +8,9 @@ import pytest
 
 from tests.support.features.online_world import ASKED, CUT, LIFE, NAMES, VIEW, World, cells, plan
 from tondo.features.durations import DAY, HOUR, MINUTE
-from tondo.features.online import Served
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.served import Served
 from tondo.features.online.store import Version
 from tondo.serving.inputs.degradation import compute_degradation
 

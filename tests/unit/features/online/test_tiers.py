@@ -21,14 +21,17 @@ from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import EntityCells, Head, Version
-from tondo.features.online.tiers import Breaker, CachedReads, GuardedReads, MemoryTier
+from tondo.features.online.tiers.breaker import GuardedReads
 from tondo.features.online.tiers.cached import (
+    CachedReads,
+    MemoryTier,
     SingleFlight,
     _wait_for_fetch,
     cache_key,
     pack_result,
     unpack_result,
 )
+from tondo.features.system.breaker import Breaker
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.deadline import Deadline, set_deadline
 from tondo.features.testing import ManualClock

@@ -42,9 +42,9 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.shuffle import row_sample
-from tondo.features.online import NOWHERE, Position, Served
 from tondo.features.online.consistency import LoggedRows
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
+from tondo.features.online.served import NOWHERE, Position, Served
 from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import request_shape
 from tondo.serving.models.model import LoadedModel, RespondingVersion, ScoreResult

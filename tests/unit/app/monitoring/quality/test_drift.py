@@ -59,7 +59,7 @@ from tondo.features.offline.join import join_table
 from tondo.features.offline.joining import engine
 from tondo.features.offline.shuffle import row_sample, spill
 from tondo.features.offline.tables import lake_events
-from tondo.features.online import Served
+from tondo.features.online.served import Served
 from tondo.features.testing import ManualClock
 from tondo.serving import on_ray
 from tondo.serving.inputs.degradation import compute_degradation

@@ -15,7 +15,7 @@ from tests.support.training.learnable_flights import START, flights_frame
 from tests.support.training.learnt import learnt
 from tondo.app.errors import NotFound
 from tondo.app.serving.deployments.service.explaining import explain
-from tondo.features.online import Served
+from tondo.features.online.served import Served
 from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import request_shape
 from tondo.serving.models.model import RespondingVersion, ScoreResult
