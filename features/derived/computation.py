@@ -35,10 +35,18 @@ def start_engine(
 
 
 class Computation:
-    """Computes the rows in ``ranges`` when it is created. Implements ``Recomputation``.
+    """Computes the rows in ``ranges`` when it is created. The result is not committed yet.
 
     No result includes event times before ``start``, where the inputs or the output have expired.
     Nor does it include rows that erasures before ``erased_before`` keep out (by default, all).
+
+    Attributes:
+        source: The derived source, with its schema.
+        now: The time of the run. No output row is available after it.
+        ranges: The event times that the run computed, in whole days. None means all.
+        inputs: The input rows that the run read, by the names that the code uses.
+        output: The rows that the run computed.
+        scratch: A folder for temporary files that all nodes can reach.
     """
 
     def __init__(
@@ -83,7 +91,16 @@ class Computation:
         shuffle: int | None = None,
         replacements: Mapping[str, RowFiles] | None = None,
     ) -> RowFiles:
-        """Runs the code again, into temporary files."""
+        """Runs the code again, and returns its rows in files that last until the run ends.
+
+        Args:
+            cut: Read and return only the rows that were available at or before this time.
+            ranges: Return only these event times, and read only inputs within ``lookback`` of
+                them. None reads and returns all event times.
+            lookback: Replaces the declared lookback (µs).
+            shuffle: A seed for passing the input rows in another order.
+            replacements: Rows to read instead of these inputs.
+        """
         self._on_recompute()
         lookback = lookback_of(self.source) if lookback is None else int(lookback)
         output = replace(
@@ -101,7 +118,7 @@ class Computation:
         remove_files(path for path in rows.paths if path.startswith(self._workspace.scratch))
 
     def run[Result](self, name: str, task: Callable[[], Result]) -> Result:
-        """Runs Tondo code that reads rows."""
+        """Runs Tondo code that reads rows: here, or as a Ray task if the run uses a cluster."""
         return self._workspace.run(name, task)
 
     def _compute(

@@ -1,10 +1,9 @@
-"""The interface through which a check recomputes a derived table before it is committed."""
+"""The rows from which a check recomputes a derived table before it is committed."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Protocol
 
 from tondo.features.definitions.sources import Source
 from tondo.features.values.time_ranges import TimeRange
@@ -41,52 +40,3 @@ class History:
     input_rows: int
     previous_input_rows: int
     previous_time: int
-
-
-class Recomputation(Protocol):
-    """A computed result that has not been committed yet, with its pinned inputs.
-
-    Attributes:
-        source: The derived source, with its schema.
-        now: The time of the run. No output row is available after it.
-        ranges: The event times that the run computed, in whole days. None means all.
-        inputs: The input rows that the run read, by the names that the code uses.
-        output: The rows that the run computed.
-        scratch: A folder for temporary files that all nodes can reach.
-    """
-
-    source: Source
-    now: int
-    ranges: tuple[TimeRange, ...] | None
-    inputs: Mapping[str, RowFiles]
-    output: RowFiles
-    scratch: str
-
-    def recompute(
-        self,
-        *,
-        cut: int | None = None,
-        ranges: Sequence[TimeRange] | None = None,
-        lookback: int | None = None,
-        shuffle: int | None = None,
-        replacements: Mapping[str, RowFiles] | None = None,
-    ) -> RowFiles:
-        """Runs the code again, and returns its rows in files that last until the run ends.
-
-        Args:
-            cut: Read and return only the rows that were available at or before this time.
-            ranges: Return only these event times, and read only inputs within ``lookback`` of
-                them. None reads and returns all event times.
-            lookback: Replaces the declared lookback (µs).
-            shuffle: A seed for passing the input rows in another order.
-            replacements: Rows to read instead of these inputs.
-        """
-        ...
-
-    def discard(self, rows: RowFiles) -> None:
-        """Deletes the files of a recomputed result early."""
-        ...
-
-    def run[Result](self, name: str, task: Callable[[], Result]) -> Result:
-        """Runs Tondo code that reads rows: here, or as a Ray task if the run uses a cluster."""
-        ...

@@ -6,6 +6,7 @@ from typing import Literal
 
 import pyarrow as pa
 
+from tondo.features.derived.computation import Computation
 from tondo.features.derived.leaks.cuts import choose_cuts
 from tondo.features.derived.leaks.gaps import choose_gap_cuts
 from tondo.features.derived.leaks.hints import suggest_fix
@@ -15,13 +16,13 @@ from tondo.features.derived.leaks.replay import RecomputationFailed, Replay, Sel
 from tondo.features.derived.leaks.report import LeakReport
 from tondo.features.derived.leaks.scouts import find_suspects, scout_joined_inputs
 from tondo.features.derived.leaks.withdrawn import check_withdrawn_rows
-from tondo.features.derived.recomputation import History, Recomputation
+from tondo.features.derived.recomputation import History
 from tondo.features.findings import Finding
 
 _SHUFFLED_ROWS = 10_000
 
 
-def check_derivation(run: Recomputation, history: History | None) -> LeakReport:
+def check_derivation(run: Computation, history: History | None) -> LeakReport:
     """Recomputes a table from the inputs available at past times, and compares the results.
 
     Raises LeakFound, NotDeterministic or LookbackTooShort.

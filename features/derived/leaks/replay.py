@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from tondo.features.derived.leaks.comparison import Difference, Equality, compare_results
 from tondo.features.derived.leaks.messages import nondeterminism_error, row_order_note
@@ -15,10 +15,13 @@ from tondo.features.derived.leaks.nudges import NudgedResults, write_nudged
 from tondo.features.derived.leaks.profile import profile_tables
 from tondo.features.derived.leaks.tables import columns_of
 from tondo.features.derived.leaks.tolerances import estimate_tolerances, widen_for_noise
-from tondo.features.derived.recomputation import History, Recomputation, RowFiles
+from tondo.features.derived.recomputation import History, RowFiles
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
 from tondo.features.values.time_ranges import TimeRange, widen
+
+if TYPE_CHECKING:  # Ray tasks import this module, and need not load Iceberg
+    from tondo.features.derived.computation import Computation
 
 # A tie between two rows survives each shuffle with a probability of one half.
 _SHUFFLES_FOR_FEW_ROWS, _SHUFFLES_FOR_MANY_ROWS = 6, 2
@@ -34,7 +37,7 @@ class RecomputationFailed(BadInput):
 
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """The input rows to recompute from, as in ``Recomputation.recompute``."""
+    """The input rows to recompute from, as in ``Computation.recompute``."""
 
     ranges: tuple[TimeRange, ...] | None
     cut: int | None = None
@@ -45,7 +48,7 @@ class Selection:
 class Replay:
     """Reruns the code of one run, and remembers the harmless differences that it has shown."""
 
-    def __init__(self, run: Recomputation, history: History | None) -> None:
+    def __init__(self, run: Computation, history: History | None) -> None:
         self._all_inputs = history.inputs if history else run.inputs
         self.run = run
         self.profile = self.read(profile_tables, dict(run.inputs), run.output)
