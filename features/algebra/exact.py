@@ -8,14 +8,12 @@ infinities are counted separately. Only the final result is rounded.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
 from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 
 Floats = npt.NDArray[np.float64]
-_MANTISSA_BITS = 53
 
 
 class ScaledInt(NamedTuple):
@@ -59,48 +57,6 @@ def add_scaled(a: ScaledInt, b: ScaledInt) -> ScaledInt:
     else:
         right <<= exponent - min_exponent
     return normalize(left + right, min_exponent)
-
-
-def scaled_integers(values: Floats) -> tuple[list[int] | npt.NDArray[np.int64], int]:
-    """Losslessly converts finite floats to (integer multiples, shared base-2 exponent).
-
-    The multiples are int64 if all are below 2**53, else Python integers.
-    """
-    if not len(values):
-        return np.zeros(0, dtype=np.int64), 0
-    mantissas, exponents = np.frexp(values)
-    integers = np.ldexp(mantissas, _MANTISSA_BITS).astype(np.int64)
-    lowest_bits = integers & -integers
-    trailing_zeros = np.where(integers == 0, 0, np.frexp(lowest_bits.astype(np.float64))[1] - 1)
-    exponent = np.where(
-        integers == 0, 2_000, exponents.astype(np.int64) - _MANTISSA_BITS + trailing_zeros
-    )
-    min_exponent = int(exponent.min())
-    if min_exponent == 2_000:
-        return np.zeros(len(values), dtype=np.int64), 0
-    if int(exponents[integers != 0].max()) - min_exponent <= _MANTISSA_BITS:
-        return np.ldexp(values, -min_exponent).astype(np.int64), min_exponent
-    shifts = np.where(integers == 0, 0, exponent - min_exponent)
-    odd_mantissas = integers >> trailing_zeros
-    return [
-        m << s for m, s in zip(odd_mantissas.tolist(), shifts.tolist(), strict=True)
-    ], min_exponent
-
-
-def exact_sum(values: Floats) -> ScaledInt:
-    """Returns the exact sum of finite floats."""
-    multiples, exponent = scaled_integers(values)
-    return normalize(_integer_sum(multiples), exponent)
-
-
-def _integer_sum(multiples: list[int] | npt.NDArray[np.int64]) -> int:
-    """Returns the exact sum. Arrays are summed in chunks of 512 to avoid int64 overflow."""
-    if isinstance(multiples, list):
-        return sum(multiples)
-    chunk_sums: Iterable[int] = (
-        int(multiples[i : i + 512].sum()) for i in range(0, len(multiples), 512)
-    )
-    return sum(chunk_sums)
 
 
 def rounded_ratio(numerator: int, denominator: int, exponent: int = 0) -> float:

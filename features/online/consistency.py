@@ -154,26 +154,6 @@ def _skip_rejoin(_source: Source, events: pa.Table, _cut: int) -> pa.Table:
     return events
 
 
-def check_consistency(
-    plan: ServicePlan,
-    sources: Mapping[str, pa.Table],
-    logged_rows: LoggedRows,
-    rejoin: RejoinFunction = _skip_rejoin,
-) -> ConsistencyReport:
-    """Compares served rows with values recomputed at their positions and at request time.
-
-    ``sources`` maps source names to full tables with the hidden position columns. The tables must
-    contain every event that a position includes.
-    """
-
-    def chunk_reader(table: pa.Table) -> ChunkReader:
-        return lambda columns: [table.select(columns)]
-
-    return check_in_chunks(
-        plan, {name: chunk_reader(t) for name, t in sources.items()}, logged_rows, rejoin
-    )
-
-
 def check_in_chunks(
     plan: ServicePlan,
     sources: Mapping[str, ChunkReader],
@@ -181,7 +161,10 @@ def check_in_chunks(
     rejoin: RejoinFunction = _skip_rejoin,
     scratch: Path | None = None,
 ) -> ConsistencyReport:
-    """Checks consistency, reading each source once, and again for keys from other features.
+    """Compares served rows with values recomputed at their positions and at request time.
+
+    It reads each source once, and again for keys from other features. The sources must contain
+    every event that a position includes.
 
     With a ``scratch`` folder, only one group of entities has its events in memory at a time.
     """

@@ -12,6 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.crashes import Crash, Fuse
+from tests.support.features.consistency import check_consistency
 from tests.support.features.history import logged, plain, same
 from tests.support.features.memory_log import MemoryLog
 from tests.support.features.oracle import joined
@@ -26,7 +27,6 @@ from tondo.features.durations import Duration
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_table_spec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online.consistency import check_consistency
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader

@@ -17,6 +17,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import tondo.features as f
+from tests.support.features.consistency import check_consistency
 from tests.support.features.history import same
 from tests.support.features.key_oracle import service_answers
 from tests.support.features.position_join import assert_joined_as_served
@@ -205,7 +206,7 @@ def test_served_values_match_the_oracle(loaded, streamed, unseen, rows, is_refre
 
         stream(unseen)
         events, logged_rows = system.lake.scan(SOURCE.table), to_logged_rows(plan, rows, served)
-        report = consistency.check_consistency(plan, {"src": events}, logged_rows)
+        report = check_consistency(plan, {"src": events}, logged_rows)
         fresh_answers = [expected_answers(system.landed(SOURCE.table), row) for row in rows]
         pairs = zip(answers, fresh_answers, strict=True)
         assert report.mismatches == 0

@@ -88,7 +88,7 @@ def test_known_rows_are_those_with_equal_values(
                 ]
                 repeated += len(rows) - len(new)
                 new = [row for row in new if row["id"] not in ids]
-                fresh = known.filter_new(events_table(made, rows)).to_pylist()
+                fresh = known.split(events_table(made, rows))[0].to_pylist()
                 wanted = events_table(made, new if event_id else rows).to_pylist()
                 assert [*map(values, fresh)] == [*map(values, wanted)]
                 assert known.count == repeated

@@ -74,10 +74,6 @@ class DuplicateChecker:
             table, lambda rows: rows.filter(rows[OFFSET_COLUMN].is_valid())
         )
 
-    def filter_new(self, rows: pa.Table) -> pa.Table:
-        """Filters out already stored events and returns the rows to add."""
-        return self.split(rows)[0]
-
     def split(self, rows: pa.Table) -> tuple[pa.Table, pa.Table]:
         """Returns (rows to add, rows that conflict with a stored event).
 

@@ -10,6 +10,7 @@ from typing import Any
 import pyarrow as pa
 
 from tests.support.crashes import Crash, Fuse
+from tests.support.features.consistency import check_consistency
 from tests.support.features.history import logged, plain, same
 from tests.support.features.memory_log import MemoryLog
 from tests.support.features.oracle import joined
@@ -20,7 +21,6 @@ from tondo.features.definitions.views import joined_views
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_table_spec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online.consistency import check_consistency
 from tondo.features.online.materialize import MaterializeOutcome, materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader

@@ -41,8 +41,8 @@ def test_only_files_of_the_same_time_are_read(tmp_path: Path) -> None:
         if least != DAY:
             Path(file.path).unlink()
     with open_duplicate_checker(lake, SOURCE) as known:
-        assert known.filter_new(of_day(4, "4a")).num_rows == 1
-        assert known.filter_new(of_day(1, "1a", "1c")).column("order").to_pylist() == ["1c"]
+        assert known.split(of_day(4, "4a"))[0].num_rows == 1
+        assert known.split(of_day(1, "1a", "1c"))[0].column("order").to_pylist() == ["1c"]
         assert known.count == 1
 
 
@@ -63,7 +63,7 @@ def test_a_streamed_row_in_a_file(event_id: str | None) -> None:
     )
     lake.append(source.table, streamed)
     with open_duplicate_checker(lake, source) as known:
-        assert known.filter_new(row).num_rows == 1
+        assert known.split(row)[0].num_rows == 1
         assert known.count == 0
     repeats = match_stored_rows(lake, source, lambda _: [row], [*source.given_columns])[1]
     assert repeats.count == (0 if event_id else 1)

@@ -10,6 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
+from tests.support.features.consistency import check_consistency
 from tondo.features import (
     Entity,
     FeatureService,
@@ -26,7 +27,7 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
-from tondo.features.online.consistency import ConsistencyReport, LoggedRows, check_consistency
+from tondo.features.online.consistency import ConsistencyReport, LoggedRows
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.features.online.served import NOWHERE, Position
 
