@@ -22,7 +22,7 @@ from tondo.features.reading.names import header_warnings
 from tondo.features.reading.spelled_dates import month_number
 from tondo.features.reading.table import TypedRows
 from tondo.features.system.boundary import boundary
-from tondo.features.values.dtypes import dtype_of, to_arrow
+from tondo.features.values.dtypes import arrow_schema, dtype_of
 
 __all__ = ["TondoError", "month_number", "read_files", "read_table"]
 
@@ -102,9 +102,7 @@ def _read_with_warnings(rows: TypedRows) -> tuple[pa.Table, list[Finding]]:
             f"{file.path} is missing these columns: {', '.join(missing_names)}",
             "Add them to the file, or remove them from the schema.",
         )
-    empty_table = pa.schema(
-        [(name, to_arrow(dtype)) for name, dtype in schema.items()]
-    ).empty_table()
+    empty_table = arrow_schema(schema).empty_table()
     table = pa.concat_tables([empty_table, *rows.tables()])
     remarks = [*rows.remarks.messages()]
     if rows.undeclared_columns:

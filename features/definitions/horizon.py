@@ -72,13 +72,15 @@ class Horizon:
         self._check_steps()
 
     def _check_steps(self) -> None:
-        step = _format(self.step)
+        from tondo.features.definitions.periods import format_period
+
+        step = format_period(self.step)
         if isinstance(self.step, int) and self.step < MINUTE:
             raise DefinitionError(f"Horizon: a step of {step} is under a minute", "Use step=None.")
         for name in ("ahead", "shortest"):
             if (length := getattr(self, name)) and not self._count_steps(length):
                 raise DefinitionError(
-                    f"Horizon: {name}={_format(length)} is not a multiple of step={step}",
+                    f"Horizon: {name}={format_period(length)} is not a multiple of step={step}",
                     "Use whole steps. Write months as '3mo' in both.",
                 )
         if not 0 < len(self.steps) <= MAX_HORIZONS:
@@ -191,7 +193,3 @@ class Horizon:
 def _number(length: Any) -> int:
     """Returns a length in its own unit: months or µs."""
     return int(length.removesuffix("mo") if isinstance(length, str) else length)
-
-
-def _format(length: Any) -> str:
-    return length if isinstance(length, str) else duration(length)

@@ -14,13 +14,8 @@ from tondo.features.derived.recomputation import RowFiles
 from tondo.features.offline.tables.data_files import FileLayout
 from tondo.features.offline.tables.event_files import escape_name
 from tondo.features.system.lake_files import resolve_file_system
-from tondo.features.values.dtypes import DType, to_arrow
+from tondo.features.values.dtypes import DType, arrow_schema
 from tondo.features.values.time_ranges import Ranges
-
-
-def arrow_schema(columns: Mapping[str, DType]) -> pa.Schema:
-    """Converts logical column types to an Arrow schema."""
-    return pa.schema((name, to_arrow(dtype)) for name, dtype in columns.items())
 
 
 def scratch_layout(folder: str, columns: Mapping[str, DType]) -> FileLayout:

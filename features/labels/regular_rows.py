@@ -28,7 +28,7 @@ from tondo.features.offline.outputs import nested_scratch_dir
 from tondo.features.offline.retrieval.dated_spine import read_valid_events
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.offline.shuffle.exchange import read_partition, write_partitioned
-from tondo.features.values.dtypes import to_arrow
+from tondo.features.values.dtypes import arrow_schema, to_arrow
 
 _BUCKET_COUNT = 16
 _MAX_ROWS = 200_000_000
@@ -71,7 +71,7 @@ def regular_rows(
     coverage = measure_coverage(activity, lake, snapshots, now=now)
     until = coverage.until if until is None else until
     types = {**activity.key_types, time_column: "time"}
-    parts = [pa.schema([(name, to_arrow(dtype)) for name, dtype in types.items()]).empty_table()]
+    parts = [arrow_schema(types).empty_table()]
     if coverage.start is None or until is None:
         return parts[0]
     times = schedule.times(coverage.start, until)

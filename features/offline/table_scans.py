@@ -27,7 +27,7 @@ from tondo.features.offline.retrieval.splits import EntitySplit, Split, select_s
 from tondo.features.offline.tables.event_files import group_files, match_stored_names
 from tondo.features.offline.training_set import TrainingSet, read_parquet_schema
 from tondo.features.system.lake_files import resolve_file_system
-from tondo.features.values.dtypes import to_arrow
+from tondo.features.values.dtypes import arrow_schema
 from tondo.features.values.naming import did_you_mean
 
 PART_ROWS = 500_000
@@ -90,7 +90,7 @@ def scan_source(
 
     ``where`` applies after deduplication, so a copy does not count if it excludes the original.
     """
-    schema = pa.schema([(name, to_arrow(dtype)) for name, dtype in source.columns.items()])
+    schema = arrow_schema(source.columns)
     result = _select_columns(
         f"source {source.name!r}", _project(schema, source.schema or ()), columns
     )

@@ -16,11 +16,12 @@ from ray.data.block import BlockAccessor, BlockMetadata
 from tondo.features.derived.columns import ResultColumn
 from tondo.features.derived.output import Output, WrittenRows
 from tondo.features.derived.recomputation import RowFiles
-from tondo.features.derived.row_files import arrow_schema, read_row_groups, select_from
+from tondo.features.derived.row_files import read_row_groups, select_from
 from tondo.features.errors import BadInput
 from tondo.features.reading.piece import row_ranges
 from tondo.features.reading.type_inference import is_naive_time_type, to_logical_type
 from tondo.features.system.lake_files import read_with_prefetch, resolve_file_system
+from tondo.features.values.dtypes import arrow_schema
 
 _TASK_BYTES = 32 << 20
 """The most encoded data for one read task. Smaller files share a task."""

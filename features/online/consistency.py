@@ -29,6 +29,7 @@ from tondo.features.batch.kernel import features_as_of
 from tondo.features.batch.queries import Ints, Mask
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, lookup_rounds
 from tondo.features.definitions.sources import Source
+from tondo.features.language.columns import null_mask
 from tondo.features.offline.joining.join_work import event_partition_key
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
 from tondo.features.online.position_join.event_buckets import drop_duplicates
@@ -419,7 +420,7 @@ def compare_column(
     mask = pa.array(logged_rows.checked[column])
     served_values = logged_rows.values[column].filter(mask)
     expected_values = recomputed_values.combine_chunks().cast(served_values.type).filter(mask)
-    served_null, recomputed_null = _null_mask(served_values), _null_mask(expected_values)
+    served_null, recomputed_null = null_mask(served_values), null_mask(expected_values)
     both_valid = ~served_null & ~recomputed_null
     is_different = both_valid & ~equal_mask(served_values, expected_values)
     return MismatchStats(
@@ -431,10 +432,6 @@ def compare_column(
         different=int(is_different.sum()),
         smape=_smape(served_values, expected_values, both_valid),
     )
-
-
-def _null_mask(column: pa.Array) -> Mask:
-    return np.asarray(column.is_null().to_numpy(zero_copy_only=False))
 
 
 def equal_mask(a: pa.Array, b: pa.Array) -> Mask:

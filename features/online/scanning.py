@@ -57,7 +57,7 @@ def read_undamaged(
     return [cells for half in halves for cells in read_undamaged(store, half, at)]
 
 
-def read_version(store: OnlineReads, version: Version, keys: list[bytes]) -> list[EntityCells]:
+def read_version(store: OnlineReads, version: Version, keys: Sequence[bytes]) -> list[EntityCells]:
     """Reads entities from exactly this version. Raises Unavailable if it was replaced."""
     results = store.read([(version.view, key) for key in keys], version.cut)
     cells = [each for each in results if each is not None and each.version == version]

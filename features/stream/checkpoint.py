@@ -19,7 +19,7 @@ from typing import Any
 import lmdb
 
 from tondo.features.errors import BadInput, Conflict, DamagedData, Unavailable
-from tondo.features.system.files import sync_folder
+from tondo.features.system.files import sync_folder, sync_path
 
 # This only reserves address space. The file is sparse, so unused pages take no disk space.
 _MAP_SIZE_BYTES = 1 << 38
@@ -315,8 +315,7 @@ def erase_cells(
 
 def _install_copy(path: Path) -> None:
     """Moves the prepared copy over the checkpoint file and removes the stale lock file."""
-    with (path / _COPY_DIR / DATA_FILE).open("rb") as file:
-        os.fsync(file.fileno())
+    sync_path(path / _COPY_DIR / DATA_FILE)
     (path / _LOCK_FILE).unlink(missing_ok=True)
     os.replace(path / _COPY_DIR / DATA_FILE, path / DATA_FILE)
     shutil.rmtree(path / _COPY_DIR)

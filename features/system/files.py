@@ -46,7 +46,7 @@ def atomic_write(
             create_private_file(temp_path)
         yield temp_path
         if sync:
-            _fsync_path(temp_path, os.O_RDONLY)
+            sync_path(temp_path)
         if overwrite:
             temp_path.replace(path)
         else:
@@ -108,10 +108,11 @@ def read_password(path: str, server: str) -> str:
 
 def sync_folder(folder: Path) -> None:
     """Flushes a directory's entries to disk with fsync."""
-    _fsync_path(folder, os.O_RDONLY | os.O_DIRECTORY)
+    sync_path(folder, os.O_RDONLY | os.O_DIRECTORY)
 
 
-def _fsync_path(path: Path, flags: int) -> None:
+def sync_path(path: Path | str, flags: int = os.O_RDONLY) -> None:
+    """Flushes a file or a folder to disk."""
     descriptor = os.open(path, flags)
     try:
         os.fsync(descriptor)

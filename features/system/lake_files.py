@@ -15,6 +15,7 @@ from urllib.parse import quote, urlsplit
 
 from pyarrow.fs import FileSystem, LocalFileSystem
 
+from tondo.features.system.files import sync_path
 from tondo.features.system.s3_endpoint import s3_endpoint
 
 _LOCAL_FS = LocalFileSystem()
@@ -71,11 +72,7 @@ def fsync_files(locations: Iterable[str]) -> None:
     """
     paths = {resolve_file_system(location)[1] for location in locations if is_local(location)}
     for path in [*paths, *{os.path.dirname(path) for path in paths}]:
-        descriptor = os.open(path, os.O_RDONLY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        sync_path(path)
 
 
 @functools.cache

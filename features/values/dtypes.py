@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, get_args, get_origin
 
@@ -74,6 +75,11 @@ def to_arrow(dtype: DType) -> pa.DataType:
     return (
         pa.map_(pa.string(), element_type) if dtype.startswith("map<") else pa.list_(element_type)
     )
+
+
+def arrow_schema(columns: Mapping[str, DType]) -> pa.Schema:
+    """Returns the Arrow schema of columns with these types."""
+    return pa.schema((name, to_arrow(dtype)) for name, dtype in columns.items())
 
 
 def from_arrow(arrow_type: pa.DataType) -> DType:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 from typing import Any
 
 from tondo.features.definitions.sources import Source
@@ -12,8 +12,8 @@ from tondo.features.derived.leaks.report import LeakFound, LookbackTooShort, Not
 from tondo.features.derived.leaks.tables import Row
 from tondo.features.durations import HOUR, MINUTE, SECOND, duration
 from tondo.features.findings import Finding
+from tondo.features.values.timestamps import from_epoch_micros
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _SHOWN_COLUMNS = 6
 _SHOWN_ITEMS = 5
 _SHOWN_CHARACTERS = 60
@@ -178,4 +178,4 @@ def _format_value(value: Any, other: Any = None) -> str:
 
 
 def _format_time(time: int) -> str:
-    return _format_value(_EPOCH + timedelta(microseconds=time))
+    return _format_value(from_epoch_micros(time))

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from functools import partial
 from typing import Any
 
@@ -49,8 +49,8 @@ from tondo.features.reading.table import cast_batch, with_keys
 from tondo.features.reading.type_inference import is_naive_time_type, to_logical_type
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.naming import did_you_mean
+from tondo.features.values.timestamps import from_epoch_micros
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _SQL_OPERATORS = {"==": "=", "<": "<", "<=": "<=", ">=": ">="}
 """Maps condition operators to their SQL equivalents."""
 
@@ -183,14 +183,14 @@ def _time_bound(condition: Condition, kind: str, format: Format) -> tuple[str, A
     value = condition.value + (condition.operator in ("<=", ">"))
     operator = ">=" if is_lower_bound else "<"
     # Widen local bounds by a day, which exceeds every UTC offset.
-    offset, margin = timedelta(microseconds=value), timedelta(days=-1 if is_lower_bound else 1)
+    margin = timedelta(days=-1 if is_lower_bound else 1)
     with suppress(OverflowError):
         if kind == "time":
-            return operator, _EPOCH + offset
+            return operator, from_epoch_micros(value)
         if kind == "local time":
-            return operator, (_EPOCH + offset + margin).replace(tzinfo=None)
+            return operator, (from_epoch_micros(value) + margin).replace(tzinfo=None)
         if kind == "day":
-            return operator, (_EPOCH + offset + 2 * margin).date()
+            return operator, (from_epoch_micros(value) + 2 * margin).date()
         if kind == "int" and format.unit is not None:
             return operator, value * TICKS_PER_SECOND[format.unit] // 10**6 + margin.days
     return None

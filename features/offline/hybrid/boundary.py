@@ -8,7 +8,6 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime, timedelta
 
 import orjson
 
@@ -18,6 +17,7 @@ from tondo.features.durations import DAY
 from tondo.features.errors import NotFound
 from tondo.features.offline.lake import MARK_PREFIX, Lake, snapshot_not_found_error
 from tondo.features.offline.tables.maintenance import EXPIRED
+from tondo.features.values.timestamps import from_epoch_micros
 
 START = -719_162 * DAY
 """The start of the year 1 (UTC µs), which is the boundary of an empty table."""
@@ -89,4 +89,4 @@ def streamed_from(lake: Lake, source: Source, snapshot: int | None = None) -> in
 
 def format_minute(time: int) -> str:
     """Formats a time (UTC µs) for messages."""
-    return f"{datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=time):%Y-%m-%dT%H:%MZ}"
+    return f"{from_epoch_micros(time):%Y-%m-%dT%H:%MZ}"

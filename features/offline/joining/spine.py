@@ -20,7 +20,7 @@ from tondo.features.reading.format import Format
 from tondo.features.reading.names import match_columns
 from tondo.features.reading.table import MultiFileTable, read_file_batches
 from tondo.features.reading.type_inference import to_logical_type
-from tondo.features.values.dtypes import DType, to_arrow
+from tondo.features.values.dtypes import DType, arrow_schema
 from tondo.features.values.naming import did_you_mean
 
 PART_ROWS = 262_144
@@ -70,7 +70,7 @@ def spine_parts(
     names = [time_column if name == time_header else name for name in rows.schema.names]
     types |= {name: dtype for name, dtype in all_types.items() if name in names}
     if not (names or _has_rows(rows)):  # such as an empty list in JSON
-        yield pa.schema([(name, to_arrow(dtype)) for name, dtype in types.items()]).empty_table()
+        yield arrow_schema(types).empty_table()
         return
     for reader in rows.files:
         if reader.schema is not None:

@@ -14,6 +14,7 @@ from tondo.features.definitions.views import FeatureView
 from tondo.features.findings import Finding
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
 from tondo.features.offline.loading.known_rows import LoadReader, non_null_mask
+from tondo.features.offline.loading.repeats import match_copies
 from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.offline.tables.row_digests import UInt64Array, row_digests
 from tondo.features.values.number_text import format_row_count
@@ -64,8 +65,8 @@ def compare_with_table(
     is_duplicate = np.isin(new_digests.contents, stored_digests.contents)
     is_known_id = np.isin(new_digests.ids, stored_digests.ids) & (new_digests.ids != 0)
     return TableDifferences(
-        added=_count_unmatched(file_hashes, stored_digests.contents),
-        missing=_count_unmatched(stored_digests.contents, file_hashes),
+        added=int((~match_copies(file_hashes, stored_digests.contents)).sum()),
+        missing=int((~match_copies(stored_digests.contents, file_hashes)).sum()),
         repeated=int(is_duplicate.sum()),
         repeated_without_id=int((is_duplicate & (new_digests.ids == 0)).sum()),
         changed=int((is_known_id & ~is_duplicate).sum()),
@@ -178,13 +179,3 @@ def _hash_rows(rows: pa.Table, source: Source, columns: Sequence[str]) -> UInt64
 
 def _concat(parts: Sequence[UInt64Array]) -> UInt64Array:
     return np.concatenate([np.zeros(0, np.uint64), *parts])
-
-
-def _count_unmatched(numbers: UInt64Array, others: UInt64Array) -> int:
-    """Returns the size of the multiset difference ``numbers - others``."""
-    values, counts = np.unique(numbers, return_counts=True)
-    sorted_others = np.sort(others)
-    match_counts = np.searchsorted(sorted_others, values, "right") - np.searchsorted(
-        sorted_others, values
-    )
-    return int(np.maximum(counts - match_counts, 0).sum())

@@ -68,7 +68,7 @@ class RowMatching:
         for depth in sorted(stored_digests, reverse=True):
             free = np.flatnonzero(matched_depths < 0)
             digests = np.concatenate(new_digests[depth])[free]
-            matched_depths[free[_match_copies(digests, np.concatenate(stored_digests[depth]))]] = (
+            matched_depths[free[match_copies(digests, np.concatenate(stored_digests[depth]))]] = (
                 depth
             )
         fills = (matched_depths >= 0) & (new_depths > matched_depths)
@@ -187,7 +187,7 @@ def find_overlapping_files(
     for pair in _closest_pairs(digests):
         start, end = max(times[n].min() for n in pair), min(times[n].max() for n in pair)
         first, second = (digests[n][(start <= times[n]) & (times[n] <= end)] for n in pair)
-        count, size = int(_match_copies(second, first).sum()), min(len(first), len(second))
+        count, size = int(match_copies(second, first).sum()), min(len(first), len(second))
         is_few = 2 * count < size
         if count == size or count > _CHANCE_FACTOR * (_count_own_copies(first, second) + is_few):
             return *pair, count
@@ -213,7 +213,7 @@ def _hash_rows(rows: pa.Table, source: Source, names: Sequence[str]) -> UInt64Ar
     return np.asarray(row_digests([*typed.values(), *others])[0])
 
 
-def _match_copies(digests: UInt64Array, others: UInt64Array) -> Mask:
+def match_copies(digests: UInt64Array, others: UInt64Array) -> Mask:
     """Marks as many copies of each digest as ``others`` has."""
     order, others = np.argsort(digests, kind="stable"), np.sort(others)
     ordered, is_matched = digests[order], np.zeros(len(digests), np.bool_)

@@ -24,7 +24,7 @@ from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.outputs import sibling_scratch_dir, write_tables
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.offline.shuffle.exchange import read_partition, write_partitioned
-from tondo.features.values.dtypes import to_arrow
+from tondo.features.values.dtypes import arrow_schema, to_arrow
 
 _BUCKET_COUNT = 64
 _MAX_QUERY_TIMES = 100_000
@@ -84,9 +84,7 @@ def write_dated_spine(
             chunk_paths.append(folder / f"{index}.arrow")
             buckets = assign_buckets(entities.select(keys), _BUCKET_COUNT)
             write_partitioned(chunk_paths[-1], entities, buckets, _BUCKET_COUNT)
-        empty_table = pa.schema(
-            [(name, to_arrow(dtype)) for name, dtype in types.items()]
-        ).empty_table()
+        empty_table = arrow_schema(types).empty_table()
         rows = _generate_rows(
             chunk_paths, keys, times, time_column, plan.lag + (0 if inclusive else 1)
         )

@@ -147,9 +147,8 @@ def _parse_input(data: dict[str, Any]) -> InputState:
 
 def read_state(lake: Lake, table: str, snapshot: int | None = None) -> DerivedState | None:
     """Returns a table's state at a snapshot (the latest by default), or None if it has none."""
-    maintained_lake: Any = lake
     try:
-        return None if snapshot == 0 else parse_state(maintained_lake.summary(table, snapshot))
+        return None if snapshot == 0 else parse_state(lake.summary(table, snapshot))
     except NotFound:
         return None
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import astuple, dataclass
 from functools import partial
-from itertools import islice
+from itertools import batched
 from typing import Any
 
 from tondo.features.online.copying.selection import Selection
@@ -149,8 +149,7 @@ def _head_keys(
 def _read_entities(
     store: ScannableStore, state: CopyState, keys: Iterable[bytes]
 ) -> Iterator[list[tuple[bytes, EntityCells]]]:
-    remaining_keys = iter(keys)
-    while batch := list(islice(remaining_keys, _READ_KEYS)):
+    for batch in batched(keys, _READ_KEYS, strict=False):
         entities = read_version(store, state.version, batch)
         for positions in {cells.positions for cells in entities}:
             # This happens if the store fails over to a replica that lags.

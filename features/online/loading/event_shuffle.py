@@ -36,6 +36,7 @@ from tondo.features.batch.hashing import hash_rows
 from tondo.features.batch.order import Ints, Mask
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.joining.staged_join import StageRunner
+from tondo.features.offline.loading.known_rows import non_null_mask
 from tondo.features.offline.shuffle.exchange import ExchangePath, read_partition, write_partitioned
 from tondo.features.reading.piece import row_ranges
 
@@ -148,7 +149,7 @@ class _Shuffle:
         """Writes the hash and row number of each event that has an id."""
         id_columns = self.view.source.id_columns
         ids = self.chunks[chunk_index].read(id_columns)
-        rows = np.flatnonzero(_non_null_mask(ids, id_columns))
+        rows = np.flatnonzero(non_null_mask(ids, id_columns))
         hashes = self._hash(ids, id_columns)[rows]
         table = pa.table({"hash": hashes, "row": rows + self.first_rows[chunk_index]})
         return self._write(f"hashes-{chunk_index}", table, hashes, self.hash_bucket_count).path
@@ -225,10 +226,6 @@ class _Shuffle:
         return _BucketFile(
             path, write_partitioned(path, table, numbers % bucket_count, bucket_count)
         )
-
-
-def _non_null_mask(events: pa.Table, columns: Sequence[str]) -> Mask:
-    return np.asarray(np.all([events.column(name).is_valid().to_numpy() for name in columns], 0))
 
 
 def _filter(events: pa.Table, mask: Mask) -> pa.Table:

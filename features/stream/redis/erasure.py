@@ -8,6 +8,7 @@ remains until Redis has also rewritten its persistence files.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+from itertools import batched
 from typing import Any
 
 from redis import OutOfMemoryError
@@ -113,8 +114,7 @@ def _unerased_offsets(redis: Any, stream: str, offsets: Collection[int]) -> set[
     """Returns the offsets that exist and are not yet erased."""
     candidates = sorted({offset for offset in offsets if offset >= 0})
     live_offsets = set()
-    for start in range(0, len(candidates), _BATCH_SIZE):
-        chunk = candidates[start : start + _BATCH_SIZE]
+    for chunk in batched(candidates, _BATCH_SIZE, strict=False):
         with redis.pipeline(transaction=False) as pipe:
             for offset in chunk:
                 pipe.xrange(stream, f"{offset}-1", f"{offset}-1")

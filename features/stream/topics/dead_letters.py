@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import batched
 from typing import Any
 
 import orjson
@@ -63,8 +64,7 @@ class FeedDeadLetters:
         numbers = sorted(
             n for n in stored_numbers if n // 8 >= len(bits) or not bits[n // 8] >> n % 8 & 1
         )
-        for start in range(0, len(numbers), _PAGE_SIZE):
-            page = numbers[start : start + _PAGE_SIZE]
+        for page in batched(numbers, _PAGE_SIZE, strict=False):
             upper_bound = Condition(columns.DEAD_LETTER_NUMBER_COLUMN, "<=", page[-1])
             messages = _decode_messages(
                 self._scan(columns.MESSAGE_SCHEMA.names, page[0], upper_bound)
