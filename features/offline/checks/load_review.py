@@ -27,7 +27,12 @@ from tondo.features.offline.checks.key_spellings import key_spelling_remarks
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.loading.known_rows import LoadReader, Mask, non_null_mask
 from tondo.features.offline.tables.event_files import group_files
-from tondo.features.offline.tables.row_digests import NumberSet, UInt64Array, row_digests
+from tondo.features.offline.tables.row_digests import (
+    NumberSet,
+    UInt64Array,
+    column_digests,
+    row_digests,
+)
 from tondo.features.values.number_text import format_row_count
 
 _READ_BATCH_ROWS = 500_000
@@ -333,11 +338,6 @@ def find_conflicts(
                 columns.add(name)
                 count += int(_add_and_mask_new(conflicting_ids, ids[is_conflict]).sum())
     return RowConflicts(count, tuple(name for name in value_columns if name in columns))
-
-
-def column_digests(rows: pa.Table, source: Source, names: Sequence[str]) -> UInt64Array:
-    """Returns a 64-bit hash per row, computed over the given columns."""
-    return np.asarray(row_digests([*typed_columns(rows, source, names).values()])[0])
 
 
 def _add_and_mask_new(number_set: NumberSet, numbers: UInt64Array) -> Mask:

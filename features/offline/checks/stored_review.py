@@ -21,7 +21,6 @@ from tondo.features.errors import BadInput, Conflict, NotFound, Unavailable
 from tondo.features.findings import Finding
 from tondo.features.offline.checks.column_history import missing_history_remarks
 from tondo.features.offline.checks.load_review import (
-    column_digests,
     find_conflicts,
     key_remarks,
     late_row_remarks,
@@ -36,7 +35,7 @@ from tondo.features.offline.joining.joined_events import JoinedEvents
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.loading.comparison import count_duplicate_rows
 from tondo.features.offline.loading.known_rows import LoadReader, Mask, non_null_mask
-from tondo.features.offline.tables.row_digests import NumberSet, UInt64Array
+from tondo.features.offline.tables.row_digests import NumberSet, UInt64Array, column_digests
 from tondo.features.values.number_text import format_row_count
 
 

@@ -13,13 +13,13 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import Mask, on_time_events, to_micros_array, typed_columns
+from tondo.features.algebra.view import Mask, on_time_events, to_micros_array
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.durations import SECOND
 from tondo.features.offline.hybrid.boundary import Boundary
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.tables.lake_events import LakeEvents
-from tondo.features.offline.tables.row_digests import row_digests
+from tondo.features.offline.tables.row_digests import column_digests
 
 MIN_DELAY = 10 * SECOND
 """Events that arrive sooner count as punctual, so that the lake need not keep them forever."""
@@ -85,5 +85,4 @@ def _matching_columns(source: Source) -> list[str]:
 
 
 def _digests(rows: pa.Table, source: Source) -> pa.Array:
-    columns = typed_columns(rows, source, _matching_columns(source))
-    return pa.array(row_digests([*columns.values()])[0])
+    return pa.array(column_digests(rows, source, _matching_columns(source)))

@@ -12,10 +12,14 @@ from functools import cache
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.view import to_micros_array, typed_columns
+from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import Condition
-from tondo.features.offline.tables.row_digests import NumberSet, UInt64Array, row_digests
+from tondo.features.offline.tables.row_digests import (
+    NumberSet,
+    UInt64Array,
+    column_digests,
+)
 from tondo.features.values.dtypes import to_arrow
 
 ReadBatches = Callable[[Sequence[str], Sequence[Condition]], Iterator[pa.Table]]
@@ -40,7 +44,7 @@ def read_needed_events(
         for batch in read([*dict.fromkeys([*source.id_columns, time])], conditions):
             if (rows := batch.drop_null()).num_rows:
                 yield (
-                    row_digests([*typed_columns(rows, source, source.id_columns).values()])[0],
+                    column_digests(rows, source, source.id_columns),
                     rows,
                 )
 

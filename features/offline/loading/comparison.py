@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.view import to_micros_array, typed_columns
+from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.findings import Finding
@@ -16,7 +16,7 @@ from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
 from tondo.features.offline.loading.known_rows import LoadReader, non_null_mask
 from tondo.features.offline.loading.repeats import match_copies
 from tondo.features.offline.tables.lake_events import LakeEvents
-from tondo.features.offline.tables.row_digests import UInt64Array, row_digests
+from tondo.features.offline.tables.row_digests import UInt64Array, column_digests
 from tondo.features.values.number_text import format_row_count
 
 
@@ -133,7 +133,7 @@ def reload_remarks(
 def count_duplicate_rows(read: LoadReader, source: Source, columns: Sequence[str] = ()) -> int:
     """Counts the rows that duplicate an earlier row in ``columns``, by default in all."""
     columns = [*(columns or source.given_columns)]
-    digests = _concat([_hash_rows(batch, source, columns) for batch in read(columns)])
+    digests = _concat([column_digests(batch, source, columns) for batch in read(columns)])
     return len(digests) - len(np.unique(digests))
 
 
@@ -141,10 +141,10 @@ def _count_matches(
     rows: Iterable[pa.Table], other_rows: Iterable[pa.Table], source: Source, columns: Sequence[str]
 ) -> int:
     """Counts the rows whose values in ``columns`` also occur in ``other_rows``."""
-    digests = _concat([_hash_rows(batch, source, columns) for batch in rows])
+    digests = _concat([column_digests(batch, source, columns) for batch in rows])
     is_match = np.zeros(len(digests), dtype=bool)
     for batch in other_rows:
-        is_match |= np.isin(digests, _hash_rows(batch, source, columns))
+        is_match |= np.isin(digests, column_digests(batch, source, columns))
     return int(is_match.sum())
 
 
@@ -162,19 +162,13 @@ class _RowDigests:
     ) -> _RowDigests:
         row_hashes, id_hashes, nonempty_columns = [], [], set[str]()
         for rows in pieces:
-            row_hashes.append(_hash_rows(rows, source, columns))
+            row_hashes.append(column_digests(rows, source, columns))
             id_hashes.append(np.zeros_like(row_hashes[-1]))
             if source.id_columns and rows.num_rows:
                 has_id = non_null_mask(rows, source.id_columns)
-                id_hashes[-1][has_id] = _hash_rows(rows, source, source.id_columns)[has_id]
+                id_hashes[-1][has_id] = column_digests(rows, source, source.id_columns)[has_id]
             nonempty_columns |= {n for n in rows.column_names if rows[n].null_count < rows.num_rows}
         return cls(_concat(row_hashes), _concat(id_hashes), frozenset(nonempty_columns))
-
-
-def _hash_rows(rows: pa.Table, source: Source, columns: Sequence[str]) -> UInt64Array:
-    if not rows.num_rows:
-        return _concat([])
-    return np.asarray(row_digests([*typed_columns(rows, source, columns).values()])[0])
 
 
 def _concat(parts: Sequence[UInt64Array]) -> UInt64Array:

@@ -18,7 +18,7 @@ from tondo.features.language.zones import local_times
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.loading.known_rows import Mask
 from tondo.features.offline.tables.lake_events import LakeEvents
-from tondo.features.offline.tables.row_digests import UInt64Array, row_digests
+from tondo.features.offline.tables.row_digests import UInt64Array, column_digests
 
 _MAX_DAYS_SHOWN = 5
 
@@ -127,7 +127,7 @@ def check_no_revived_duplicates(
         return pa.table(typed_columns(rows, source, columns))
 
     def hash_ids(rows: pa.Table, names: Sequence[str] = source.id_columns) -> UInt64Array:
-        return np.asarray(row_digests([*typed_columns(rows, source, names).values()])[0])
+        return column_digests(rows, source, names)
 
     def filter_outside_range(rows: pa.Table) -> pa.Table:
         times = to_micros_array(rows[source.event_time])

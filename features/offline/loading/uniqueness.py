@@ -16,7 +16,7 @@ import pyarrow as pa
 from tondo.features.algebra.view import on_time_events, typed_columns
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.loading.known_rows import DuplicateChecker, Ints, non_null_mask
-from tondo.features.offline.tables.row_digests import NumberSet, UInt64Array, row_digests
+from tondo.features.offline.tables.row_digests import NumberSet, column_digests, row_digests
 
 POSITION_COLUMN = "__position"
 """The column that stores each row's index within its load."""
@@ -52,7 +52,9 @@ def duplicate_positions(
         is_stored = has_key(rows)
         is_duplicate = is_stored & ~has_event(rows) if source.event_id else is_stored
         positions.append(rows[POSITION_COLUMN].to_numpy()[is_duplicate])
-        hashes, counts = np.unique(_hash_keys(rows, source)[~is_stored], return_counts=True)
+        hashes, counts = np.unique(
+            column_digests(rows, source, key)[~is_stored], return_counts=True
+        )
         repeated_hashes = hashes[(counts > 1) | seen_keys.contains(hashes)]
         has_repeated_keys |= bool(len(repeated_hashes))
         repeated_keys.add(repeated_hashes)
@@ -61,7 +63,7 @@ def duplicate_positions(
         columns = sorted(name for name, dtype in source.columns.items() if "<" not in dtype)
         candidates = pa.concat_tables(
             rows.select([*columns, POSITION_COLUMN]).filter(
-                repeated_keys.contains(_hash_keys(rows, source))
+                repeated_keys.contains(column_digests(rows, source, key))
             )
             for rows in _iter_candidate_rows(read(), source)
         )
@@ -75,12 +77,6 @@ def _iter_candidate_rows(batches: Iterable[pa.Table], source: Source) -> Iterato
         rows = on_time_events(batch, source)
         if rows.num_rows and (has_key := non_null_mask(rows, source.unique_columns)).any():
             yield rows.filter(has_key)
-
-
-def _hash_keys(rows: pa.Table, source: Source) -> UInt64Array:
-    """Hashes each unique key to 64 bits. Collisions are resolved later by comparing values."""
-    key = typed_columns(rows, source, source.unique_columns)
-    return np.asarray(row_digests([*key.values()])[0])
 
 
 def _rejected_positions(candidates: pa.Table, source: Source) -> Ints:

@@ -11,6 +11,9 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from tondo.features.algebra.view import typed_columns
+from tondo.features.definitions.sources import Source
+
 Ints = npt.NDArray[np.int64]
 UInt64Array = npt.NDArray[np.uint64]
 IN_MEMORY = 1 << 20
@@ -92,6 +95,13 @@ def row_digests(columns: Sequence[pa.Array]) -> Words:
     for column in columns:
         digests = _mix(digests ^ _hash_values(column))
     return digests
+
+
+def column_digests(rows: pa.Table, source: Source, names: Sequence[str]) -> UInt64Array:
+    """Returns a 64-bit hash of each row's values in these columns, in their declared types."""
+    if not rows.num_rows:
+        return np.zeros(0, np.uint64)
+    return np.asarray(row_digests([*typed_columns(rows, source, names).values()])[0])
 
 
 def _hash_values(values: pa.Array) -> Words:
