@@ -23,11 +23,11 @@ from tondo.features.offline.hybrid.boundary import format_minute
 from tondo.features.offline.hybrid.events import HybridEvents
 from tondo.features.offline.joining.engine import thread_runner
 from tondo.features.offline.joining.snapshots import pin_snapshots
-from tondo.features.offline.joining.staged_join import StageRunner, collecting_failures
+from tondo.features.offline.joining.staged_join import StageRunner, collecting, collecting_failures
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
 from tondo.features.offline.outputs import nested_scratch_dir
 from tondo.features.offline.shuffle.exchange import ExchangePath
-from tondo.features.online.loading.broken_functions import broken_function_error, counting_calls
+from tondo.features.online.loading.broken_functions import broken_function_error
 from tondo.features.online.loading.cell_errors import CellErrors
 from tondo.features.online.loading.full_load import (
     cells_before_cut,
@@ -149,7 +149,7 @@ def materialize(
         if updated_keys is None:
             errors = CellErrors()
             with nested_scratch_dir(scratch) as folder, count_calls() as calls:
-                run = counting_calls(collecting_failures(run, errors.failures), calls)
+                run = collecting(collecting_failures(run, errors.failures), count_calls, calls.add)
                 cells = cells_before_cut(view, lake, snapshot, cut, folder, run, progress)
                 keys = write_full_tail(view, cells, store, version, errors)
             if versions and (error := broken_function_error(calls, errors.failures)):

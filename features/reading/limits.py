@@ -18,10 +18,10 @@ _MAX_EXPANSION, _ALWAYS_ALLOWED_BYTES = 500, 256 * MIB
 _MAX_LISTED = 10
 
 
-def list_some(texts: Iterable[str]) -> str:
+def list_some(texts: Iterable[str], limit: int = _MAX_LISTED) -> str:
     """Joins the first few texts with commas, and counts the others."""
     rest = iter(texts)
-    listing = ", ".join(itertools.islice(rest, _MAX_LISTED))
+    listing = ", ".join(itertools.islice(rest, limit))
     count = sum(1 for _ in rest)
     return f"{listing} and {count:,} more" if count else listing
 

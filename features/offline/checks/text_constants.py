@@ -26,6 +26,7 @@ from tondo.features.offline.checks.value_origins import NameScope, TableScanner,
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.loading.known_rows import LoadReader
+from tondo.features.reading.limits import list_some
 from tondo.features.values.frozen import structural_key
 
 _MIN_ROWS = 100
@@ -236,7 +237,9 @@ def _condition_remarks(condition: _Condition, only_misspellings: bool) -> Iterat
     feature, *other_features = dict.fromkeys(condition.features)
     prefix = f"{feature} {_OP_DESCRIPTIONS[search.op].format(condition.subject)}"
     note = (
-        f" The same condition is used in {_format_list(other_features)}." if other_features else ""
+        f" The same condition is used in {list_some(other_features, _SHORT_LIST_LENGTH)}."
+        if other_features
+        else ""
     )
     tables = " or ".join(
         dict.fromkeys(origin.table.name for origin in search.origins if origin.table)
@@ -260,14 +263,7 @@ def _condition_remarks(condition: _Condition, only_misspellings: bool) -> Iterat
         examples = ", ".join(f"{value!r:.40}" for value in search.examples)
         yield Finding(
             "unmatched-constant",
-            f"{prefix} {_format_list(unmatched_values)}, {outcome}. "
+            f"{prefix} {list_some(unmatched_values, _SHORT_LIST_LENGTH)}, {outcome}. "
             f"Actual values include {examples}.{note}",
             subject=feature,
         )
-
-
-def _format_list(names: list[str]) -> str:
-    omitted_count = len(names) - _SHORT_LIST_LENGTH
-    return ", ".join(names[:_SHORT_LIST_LENGTH]) + (
-        f" and {omitted_count:,} more" if omitted_count > 0 else ""
-    )

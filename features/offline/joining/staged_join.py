@@ -18,6 +18,7 @@ from __future__ import annotations
 import itertools
 import math
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -149,25 +150,36 @@ def run_sequentially[Work, Result](
     return [task(item) for item in work]
 
 
-def collecting_failures(run: StageRunner, failures: FailureExamples) -> StageRunner:
-    """Returns a runner that adds the function failures of its tasks to ``failures``."""
+def collecting[Record](
+    run: StageRunner,
+    collect: Callable[[], AbstractContextManager[Record]],
+    merge: Callable[[Record], None],
+) -> StageRunner:
+    """Returns a runner that runs each task inside ``collect``, and merges what that recorded."""
 
     def run_stage[Work, Result](
         stage: str, task: Callable[[Work], Result], work: Sequence[Work]
     ) -> list[Result]:
-        outcomes = run(stage, partial(_run_collecting, task), work)
-        for _, task_failures in outcomes:
-            failures.update(task_failures | failures)
+        outcomes = run(stage, partial(_run_collecting, collect, task), work)
+        for _, record in outcomes:
+            merge(record)
         return [result for result, _ in outcomes]
 
     return run_stage
 
 
-def _run_collecting[Work, Result](
-    task: Callable[[Work], Result], work: Work
-) -> tuple[Result, FailureExamples]:
-    with collect_failures() as failures:
-        return task(work), failures
+def collecting_failures(run: StageRunner, failures: FailureExamples) -> StageRunner:
+    """Returns a runner that adds the function failures of its tasks to ``failures``."""
+    return collecting(run, collect_failures, lambda new: failures.update(new | failures))
+
+
+def _run_collecting[Work, Result, Record](
+    collect: Callable[[], AbstractContextManager[Record]],
+    task: Callable[[Work], Result],
+    work: Work,
+) -> tuple[Result, Record]:
+    with collect() as record:
+        return task(work), record
 
 
 def choose_bucket_count(row_count: int, workers: int, task_rows: int | None = None) -> int:
