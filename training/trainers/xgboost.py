@@ -184,8 +184,9 @@ class LocalTrainer(ResumableTrainer):
             raise TrainingError(
                 f"{job.name} finished without producing a model", "See the run's log."
             )
-        # Later rounds of DART change the weights of earlier trees.
-        should_truncate = job.early_stopping and job.parameters.get("booster") != "dart"
+        # With dropout, later rounds change the weights of earlier trees.
+        has_dropout = any(float(job.parameters.get(name, 0)) for name in ("rate_drop", "one_drop"))
+        should_truncate = job.early_stopping and not has_dropout
         best_index = (
             best_round(last.curve[str(job.metric)], job.metric)
             if should_truncate
@@ -363,7 +364,7 @@ def _build_parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
     if job.answer.kind == "classes":
         fixed_parameters |= {"objective": "multi:softprob", "num_class": len(job.answer.names)}
     if job.answer.kind == "quantiles":
-        fixed_parameters["quantile_alpha"] = [float(level) for level in job.answer.names]
+        fixed_parameters["quantile_alpha"] = sorted(map(float, job.answer.names))
     return {
         **defaults,
         **_coerce_parameters(parameters_at_round(job.parameters, first_round)),

@@ -136,6 +136,21 @@ def test_quantiles_do_not_cross(tmp_path: Path) -> None:
     assert (np.diff(package.open_runtime().predict(rows)) >= 0).all()
 
 
+def test_levels_need_not_be_ascending(tmp_path: Path) -> None:
+    """XGBoost refuses them, also in a model that an earlier XGBoost stored."""
+    frame = frame_of(tmp_path, lambda table: pa.array(delay(table)))
+    package = learnt(tmp_path, frame, answer="quantiles", quantiles=(0.9, 0.1, 0.5)).package
+    rows = package.prepare_table(package.samples())
+    high, low, middle = package.open_runtime().predict(rows).mean(axis=0)
+    assert low < middle < high
+    content = (package.path / "model.ubj").read_bytes()
+    earlier = content.replace(b"[1E-1,5E-1,9E-1]", b"[9E-1,1E-1,5E-1]")
+    assert earlier != content
+    (tmp_path / "model.ubj").write_bytes(earlier)
+    expected = open_runtime("xgboost", package.path).predict(rows)
+    assert (open_runtime("xgboost", tmp_path).predict(rows) == expected).all()
+
+
 def test_one_quantile_is_one_number(tmp_path: Path) -> None:
     """A single bound is a plain number in the answer, not an object with one number."""
     frame = frame_of(tmp_path, lambda table: pa.array(delay(table)))

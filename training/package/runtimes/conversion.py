@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import onnxmltools
-import xgboost
 from onnxmltools.convert.common.data_types import FloatTensorType
+
+from tondo.training.package.runtimes.xgboost import open_booster
 
 _TARGET_OPSET = 15
 
@@ -16,7 +17,7 @@ def convert_to_onnx(native_path: Path, onnx_path: Path, columns: int) -> None:
 
     The model must be truncated at its best round and have no feature names.
     """
-    booster = xgboost.Booster(model_file=native_path)
+    booster = open_booster(native_path)
     input_types = [("features", FloatTensorType([None, columns]))]
     onnx_model = onnxmltools.convert_xgboost(
         booster, name="model", initial_types=input_types, target_opset=_TARGET_OPSET

@@ -13,6 +13,7 @@ import xgboost
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.runtimes.port import Runtime
 from tondo.training.package.runtimes.xgboost_trees import OBJECTIVE_TRANSFORMS
+from tondo.training.package.structure import read_booster
 from tondo.training.package.structure.ubjson import read_ubjson
 from tondo.training.package.xgboost_files import select_classes, tree_section
 
@@ -24,12 +25,30 @@ class XGBoostRuntime(Runtime):
     """
 
     def __init__(self, path: Path) -> None:
-        self._booster = xgboost.Booster({"nthread": 1}, model_file=path)
+        self._booster = open_booster(path, nthread=1)
         self._booster.set_param({"nthread": 1})
+        objective = orjson.loads(self._booster.save_config())["learner"]["objective"]["name"]
+        # XGBoost would sort a row's quantiles, which the answer does for every runtime.
+        self._type = "margin" if objective == "reg:quantileerror" else "value"
 
     def predict(self, matrix: Matrix) -> Floats:
-        scores = self._booster.inplace_predict(matrix, missing=np.nan, validate_features=False)
+        scores = self._booster.inplace_predict(
+            matrix, missing=np.nan, validate_features=False, predict_type=self._type
+        )
         return np.asarray(scores, dtype=np.float64)
+
+
+def open_booster(path: Path, **parameters: int) -> xgboost.Booster:
+    """Loads a model, also one from an earlier XGBoost whose quantile levels are not ascending."""
+    content = path.read_bytes()
+    if b"quantile_alpha" in content:
+        objective = read_booster(path)["learner"]["objective"]
+        levels = objective.get("quantile_loss_param", {}).get("quantile_alpha", "")
+        if "," in levels:
+            # The length stays the same, which UBJSON needs. Only further training reads the levels.
+            ascending = ",".join(sorted(levels[1:-1].split(","), key=float))
+            content = content.replace(levels.encode(), f"[{ascending}]".encode())
+    return xgboost.Booster(parameters, model_file=bytearray(content))
 
 
 def convert_booster(
@@ -42,7 +61,7 @@ def convert_booster(
     if it is 0. By default, an early-stopped model is truncated at its best round, as XGBoost's
     estimators do.
     """
-    booster = xgboost.Booster(model_file=source)
+    booster = open_booster(source)
     booster.feature_names = booster.feature_types = None
     if orjson.loads(booster.save_config())["learner"]["objective"]["name"] == "multi:softmax":
         booster.set_param({"objective": "multi:softprob"})
@@ -75,6 +94,7 @@ def append_tree(model: bytes, nodes: Mapping[str, Sequence[float]]) -> bytes:
     trees, sizes = forest["trees"], {"num_nodes": str(len(nodes["parents"])), "num_deleted": "0"}
     trees.append({**nodes, "id": len(trees), "tree_param": trees[0]["tree_param"] | sizes})
     forest["tree_info"].append(0)
+    forest.get("weight_drop", []).append(1.0)
     forest["iteration_indptr"].append(len(trees))
     forest["gbtree_model_param"]["num_trees"] = str(len(trees))
     return bytes(xgboost.Booster(model_file=bytearray(json.dumps(data).encode())).save_raw("ubj"))
@@ -95,19 +115,24 @@ def compute_contributions(
     The values sum to the raw margin. Returns None if XGBoost cannot compute them, e.g. for
     multi-output trees.
     """
-    booster = xgboost.Booster({"nthread": 1}, model_file=path)
+    booster = open_booster(path, nthread=1)
     types = ["c" if size else "q" for size in category_sizes]
     rows = xgboost.DMatrix(matrix, feature_types=types, enable_categorical=True, nthread=1)
     try:
         values = booster.predict(rows, pred_contribs=True, validate_features=False)
     except xgboost.core.XGBoostError:
         return None
+    # XGBoost overflows in leaves with almost no weight, which an offset has far from its values.
+    if (is_lost := np.isnan(values).reshape(len(matrix), -1).any(axis=1)).any():
+        values[is_lost] = booster.predict(
+            rows, pred_contribs=True, approx_contribs=True, validate_features=False
+        )[is_lost]
     return np.asarray(values, dtype=np.float64).reshape(len(matrix), -1, matrix.shape[1] + 1)
 
 
 def read_gains(path: Path, input_count: int) -> Floats:
     """Returns each input's total split gain, or zeros for a linear model."""
-    booster = xgboost.Booster({"nthread": 1}, model_file=path)
+    booster = open_booster(path, nthread=1)
     gains = np.zeros(input_count)
     if orjson.loads(booster.save_config())["learner"]["gradient_booster"]["name"] == "gblinear":
         return gains
@@ -118,6 +143,6 @@ def read_gains(path: Path, input_count: int) -> Floats:
 
 def load_booster(path: Path, input_names: Sequence[str]) -> xgboost.Booster:
     """Loads a model and names its inputs."""
-    booster = xgboost.Booster(model_file=path)
+    booster = open_booster(path)
     booster.feature_names = list(input_names)
     return booster

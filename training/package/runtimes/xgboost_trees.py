@@ -43,6 +43,8 @@ def parse_forest(model: Mapping[str, Any], category_sizes: Sequence[int]) -> For
     booster, objective = learner["gradient_booster"], learner["objective"]["name"]
     if booster["name"] != "gbtree" or objective not in OBJECTIVE_TRANSFORMS:
         raise DamagedData(f"{booster['name']} with {objective} is not a plain sum of trees")
+    if any(weight != 1 for weight in booster["model"].get("weight_drop", ())):
+        raise DamagedData("a model with dropout is not a plain sum of trees")
     trees, transform = booster["model"]["trees"], OBJECTIVE_TRANSFORMS[objective]
     sizes = np.array([len(tree["left_children"]) for tree in trees])
     starts = np.cumsum(sizes) - sizes

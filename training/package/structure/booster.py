@@ -35,10 +35,11 @@ def check_booster(model: Mapping[str, Any], column_count: int) -> None:
     if booster["name"] == "gblinear":
         _check_equal("weights", len(booster["model"]["weights"]), (column_count + 1) * output_count)
         return
-    if booster["name"] == "dart":
-        weights, booster = booster["weight_drop"], booster["gbtree"]
-        _check_equal("weight_drop", len(weights), len(booster["model"]["trees"]))
-    _check_trees(booster["model"], column_count, output_count)
+    forest = booster["gbtree"]["model"] if booster["name"] == "dart" else booster["model"]
+    for section in booster, forest:  # where the weights are depends on XGBoost's version
+        if "weight_drop" in section:
+            _check_equal("weight_drop", len(section["weight_drop"]), len(forest["trees"]))
+    _check_trees(forest, column_count, output_count)
 
 
 def _validate_learner(learner: Mapping[str, Any], column_count: int) -> int:

@@ -124,12 +124,15 @@ def test_keys_are_decoded_or_refused(registry: SchemaRegistry, client: Any) -> N
         ("string", "ü", "ü"),
         (avro_record("Data", id="bytes"), {"id": b"abc"}, "YWJj"),
         (avro_record("Number", id=decimal), {"id": Decimal(100)}, "100"),
-        ({"type": "string", "logicalType": "uuid"}, "none", "none"),
         (avro_record("One", id="long"), {"id": 200}, "200"),
         (avro_record("Two", a="int", b="int"), {"a": 1, "b": 2}, '{"a":1,"b":2}'),
     ):
         data = serialized(AvroSerializer(client, json.dumps(schema)), key).value
         assert convert([message({}, data)])[0][0]["kafka.key"] == text
+    # A UUID that is none, which fastavro refuses to write.
+    uuid = json.dumps({"type": "string", "logicalType": "uuid"})
+    header = serialized(AvroSerializer(client, uuid), "0" * 32).value[:5]
+    assert convert([message({}, header + b"\x08none")])[0][0]["kafka.key"] == "none"
     envelope = b'{"schema":{"type":"struct"},"payload":{"id":1}}'
     assert convert([message({}, envelope)])[0][0]["kafka.key"] == "1"
     assert convert([message({}, b"")])[0][0]["kafka.key"] is None
