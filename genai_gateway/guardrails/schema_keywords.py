@@ -7,9 +7,9 @@ that the gateway parses.
 from __future__ import annotations
 
 _REQUEST_FIELDS = """
-annotations arguments background budget_tokens call_id content conversation data description detail
-disable_parallel_tool_use effort encrypted_content file file_data format function id image_url
-images include_usage input input_audio instructions is_error json_schema logprobs
+annotations arguments audio_url background budget_tokens call_id content conversation data
+description detail disable_parallel_tool_use effort encrypted_content file file_data format function
+id image_url images include_usage input input_audio instructions is_error json_schema logprobs
 max_completion_tokens max_output_tokens max_tokens media_type messages model n name output
 output_config output_format parallel_tool_calls previous_response_id reasoning reasoning_effort
 refusal response_format result role seed signature source status stop stop_sequences stream
@@ -42,7 +42,7 @@ KEYWORD_FIELDS = frozenset(
 # Request fields that contain identifiers, which are checked but never redacted.
 REQUEST_IDENTIFIER_FIELDS = frozenset(_REQUEST_IDENTIFIER_FIELDS.split())
 # Request fields that may contain base64-encoded media.
-MEDIA_FIELDS = frozenset({"data", "file_data", "image_url", "result", "url"})
+MEDIA_FIELDS = frozenset({"audio_url", "data", "file_data", "image_url", "result", "url"})
 # Request and response fields that contain arbitrary JSON, which is scanned in full.
 DATA_FIELDS = frozenset({"input_schema", "metadata", "parameters", "schema"})
 # Tool arguments written by the model. Their keys are scanned too.

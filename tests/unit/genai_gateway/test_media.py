@@ -51,6 +51,16 @@ def test_a_returned_image_is_not_scanned_as_text(path: str) -> None:
     assert asked[0].json()["contents"][1]["parts"][1]["inlineData"]["data"] == PNG
 
 
+@pytest.mark.parametrize(("data", "status"), [(PNG, 200), (PNG.split("/")[1], 400)])
+def test_audio_for_responses_is_not_scanned_as_text(data: str, status: int) -> None:
+    """A secret cannot pose as audio, though."""
+    part = {"type": "input_audio", "audio_url": f"data:audio/wav;base64,{data}"}
+    body = {"model": "m", "input": [{"role": "user", "content": [part]}]}
+    (got,), asked = exchange(said("openai-responses"), "responses", body, schema="openai-responses")
+    assert got.status == status, got.body
+    assert [each.json()["input"] for each in asked] == ([body["input"]] if status == 200 else [])
+
+
 def test_a_secret_cannot_pose_as_an_image() -> None:
     secret = "AKIA" + "Q7XB2MZP4RT6WN3K"
     link = f"![generated image](data:image/png;base64,{secret})"
