@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import numpy as np
+
 from tondo.features.findings import Finding
 from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import Answer
@@ -20,7 +22,9 @@ def quantile_crossing_remarks(runtime: Runtime, answer: Answer, rows: Matrix) ->
     if not isinstance(runtime, SortedQuantilesRuntime):
         return
     scores = runtime.unordered.predict(rows)
-    if count := int((answer.sort_quantiles(scores) < scores).any(axis=1).sum()):
+    # XGBoost learns the levels in ascending order, and other libraries in the family's.
+    orders = answer.sort_quantiles(scores), np.sort(scores, axis=1)
+    if count := min(int((each < scores).any(axis=1).sum()) for each in orders):
         yield Finding(
             "crossing-quantiles",
             f"The predicted quantiles cross or are out of order in {count:,} of the "

@@ -25,7 +25,7 @@ class ValidationRows:
         """Computes a metric from the model's scores, or returns None if it is undefined."""
         scores = np.asarray(scores, np.float64) + self._offset
         if isinstance(metric, Metric) and job.answer.kind == "quantiles" and scores.ndim > 1:
-            scores = np.sort(scores, axis=1)  # as they are served
+            scores = job.answer.sort_quantiles(scores)  # as they are served
         outcomes = Outcomes(self._label, scores, self._group, weight=self._weight)
         return measure(metric, outcomes, job.answer)
 

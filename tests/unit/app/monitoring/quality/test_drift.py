@@ -172,15 +172,16 @@ def _fill(platform: Platform) -> None:
     is_stormy = np.arange(ROWS) >= STORM
     delay = random.normal(5, 20, ROWS) + 30.0 * is_stormy
     landings = pa.table({"carrier": carriers, "arr_delay": delay, "landed_at": moments})
+    distances = random.uniform(100, 2_500, ROWS)
     flights = pa.table(
         {
             "departed_at": moments,
             "carrier": carriers,
             "origin": ["EWR"] * ROWS,
-            "distance": random.uniform(100, 2_500, ROWS),
+            "distance": distances,
             "hour": random.integers(0, 24, ROWS),
             "dest": np.where(np.arange(ROWS) % 4 < 3 - 2 * is_stormy, "BOS", "LAX"),
-            "late": pa.array((delay > 15).astype(np.float64)),
+            "late": pa.array((delay + distances / 100 > 28).astype(np.float64)),
             "answer": [f"r{number}" for number in range(ROWS)],
         }
     )
