@@ -134,6 +134,8 @@ def test_every_step_answers_as_in_the_release(outcomes: Outcomes, version: int) 
                 answer = answer[: len(recorded["answer"])]
             changes = list(differences(recorded["answer"], answer))
         changes = [change for change in changes if not change.endswith(FINDINGS_AS_TEXT)]
+        if step.startswith("tondo models rebuild"):  # the digest depends on Python and XGBoost
+            changes = [each for each in changes if "are the same up to rounding" not in each]
         for start, accepted in (ACCEPTED_IN_ALL | ACCEPTED_CHANGES.get(version, {})).items():
             if step.startswith(start):
                 changes = [change for change in changes if not change.startswith(accepted)]

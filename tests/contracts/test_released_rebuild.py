@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import platform
 from pathlib import Path
 from typing import Any
 
@@ -23,8 +22,5 @@ def test_a_pipeline_is_rebuilt_up_to_rounding(
     ran = tondo("models", "rebuild", "shop.pipeline:1")
     assert ran.code == 0 or "are the same up to rounding" in " ".join(ran.err.split())
     ran = tondo("models", "rebuild", "shop.custom:1")
-    if platform.python_version() == "3.11.7":  # the package names it, so its digest depends on it
-        assert ran.code == 0
-    else:
-        assert "are the same up to rounding" in " ".join(ran.err.split())
-        assert "python 3.11.7 →" in ran.err
+    assert "are the same up to rounding" in " ".join(ran.err.split())
+    assert "python 3.11.7 →" in ran.err
