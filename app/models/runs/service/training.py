@@ -71,8 +71,8 @@ from tondo.app.projects.apply import load_model, parse_training_settings
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.project_folders import model_files
 from tondo.training.canvas import CanvasModel, Resources
+from tondo.training.checkout import read_checkout
 from tondo.training.gallery import ModelVersion
-from tondo.training.provenance import read_checkout
 
 _MAX_LOCAL_ROWS = 1_000_000
 _TRIALS_FILE, _RESULT_FILE = "search/trials.jsonl", "result.json"

@@ -12,7 +12,7 @@ from tondo.app.projects.apply.service.loading.paths import load_model, with_mode
 from tondo.app.projects.apply.service.writing import project_files
 from tondo.features.system.project_folders import model_files
 from tondo.training.canvas import CanvasModel
-from tondo.training.provenance import Checkout
+from tondo.training.checkout import Checkout
 from tondo.training.writing.folder import write_files
 
 

@@ -22,7 +22,7 @@ from tondo.features.definitions.creations import Creation
 from tondo.features.definitions.user_code import code_digests
 from tondo.features.system.project_folders import DEFINITIONS_FILE, PROJECT_FILES
 from tondo.features.user_code.locations import captured_bundle
-from tondo.training.provenance import Checkout, read_checkout, save_checkout, saved_checkout
+from tondo.training.checkout import Checkout, read_checkout, save_checkout, saved_checkout
 
 _MAX_BYTES = 100_000_000
 

@@ -27,7 +27,7 @@ from tondo.features.system.project_folders import PROJECT_FILE
 from tondo.features.user_code.bundles import CODE, FILES, MANIFEST
 from tondo.features.user_code.locations import bundle_folder, register_store
 from tondo.serving.errors import Forbidden
-from tondo.training.provenance import Checkout, save_checkout, saved_checkout
+from tondo.training.checkout import Checkout, save_checkout, saved_checkout
 
 
 def resolve_model_code(

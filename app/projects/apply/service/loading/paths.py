@@ -51,7 +51,7 @@ from tondo.features.system.project_folders import (
 )
 from tondo.features.values.naming import did_you_mean
 from tondo.features.values.yaml_text import yaml_source
-from tondo.training.provenance import Checkout, read_checkout
+from tondo.training.checkout import Checkout, read_checkout
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel
