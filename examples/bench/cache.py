@@ -12,7 +12,6 @@ from typing import Any
 
 import numpy as np
 
-from tondo.app.cluster.capacity.service.caches import hit_probability
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.report import Json, build_report, resolve_size
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
@@ -29,6 +28,7 @@ from tondo.features.online.tiers.cached import CachedReads, MemoryTier, shared_c
 from tondo.features.online.view_ids import view_id
 from tondo.features.testing import ManualClock
 from tondo.features.values.keys import key_bytes
+from tondo.serving.capacity.caches import hit_probability
 
 SEED = 11
 ENTITY_COUNT, ZIPF_EXPONENT = 50_000, 1.1

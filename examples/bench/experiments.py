@@ -15,14 +15,14 @@ import numpy as np
 import numpy.typing as npt
 
 from tondo.app.installation.compose import Platform
-from tondo.app.serving.experiments.policy.statistics import (
+from tondo.examples.bench.report import Json, build_report, resolve_size
+from tondo.serving.monitoring.drift import Histogram, check, chi_square_quantile, psi
+from tondo.training.comparison.sequential import (
     SAMPLE_RATIO_ALPHA,
     Floats,
     optimal_mixture,
     p_values,
 )
-from tondo.examples.bench.report import Json, build_report, resolve_size
-from tondo.serving.monitoring.drift import Histogram, check, chi_square_quantile, psi
 
 SEED = 17
 RUN_COUNT = 10_000

@@ -101,7 +101,7 @@ ONLY_HERE_MAY = {
     "training/package/runtimes/onnx": {"onnx"},
     "training/package/memory": {"psutil"},
     "training/package/mlflow": {"yaml"},
-    "app/serving/experiments/policy/statistics": {"scipy"},
+    "training/comparison/sequential": {"scipy"},
     "serving/monitoring/drift": {"scipy"},
     "training/scoring/jackknife": {"scipy"},
     "training/package/onnx_inputs": {"google", "onnx"},

@@ -6,17 +6,6 @@ import numpy as np
 import pytest
 from scipy import stats
 
-from tondo.app.serving.experiments.policy.statistics import (
-    apply_cuped,
-    chi_square_p_value,
-    difference_in_means,
-    fdr_threshold,
-    interval_half_width,
-    optimal_mixture,
-    p_values,
-    paired_difference,
-    unit_means,
-)
 from tondo.app.serving.experiments.service.comparing import (
     BETTER,
     INCONCLUSIVE,
@@ -29,6 +18,17 @@ from tondo.examples.bench.experiments import (
     METRIC_SAMPLERS,
     false_alarm_rates,
     measure_drift_detection,
+)
+from tondo.training.comparison.sequential import (
+    apply_cuped,
+    chi_square_p_value,
+    difference_in_means,
+    fdr_threshold,
+    interval_half_width,
+    optimal_mixture,
+    p_values,
+    paired_difference,
+    unit_means,
 )
 
 ALPHA = 0.05

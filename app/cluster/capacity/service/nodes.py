@@ -6,7 +6,6 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from tondo.app.cluster.capacity.service.caches import PopularityDistribution
 from tondo.app.cluster.capacity.service.measurements import Measurements
 from tondo.app.cluster.capacity.service.prices import NodeKind, NodeType, Prices
 from tondo.app.cluster.capacity.service.serving import SHARED_CACHE_TTL_S, ReplicaEstimate
@@ -14,6 +13,7 @@ from tondo.app.cluster.capacity.service.workload import Workload
 from tondo.app.installation.settings import Settings
 from tondo.features.system.ray_internals import haproxy_threads
 from tondo.serving.capacity.autoscaling import TARGET_LOAD
+from tondo.serving.capacity.caches import PopularityDistribution
 
 GB, DAY_S = 1e9, 86_400
 _VERSIONS_PER_VIEW = 2

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from math import floor, log10
 
-from tondo.app.cluster.capacity.service.caches import PopularityDistribution
 from tondo.app.cluster.capacity.service.materialization import (
     MaterializationEstimate,
     plan_materialization,
@@ -26,6 +25,7 @@ from tondo.app.cluster.capacity.service.prices import Prices
 from tondo.app.cluster.capacity.service.serving import ReplicaEstimate, plan_replicas
 from tondo.app.cluster.capacity.service.workload import Workload
 from tondo.app.installation.settings import ServingSettings, Settings
+from tondo.serving.capacity.caches import PopularityDistribution
 
 _MAX_RAY_NODES = 2_000
 """The largest cluster size that Ray is tested with.

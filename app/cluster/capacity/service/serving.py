@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
-from tondo.app.cluster.capacity.service.caches import PopularityDistribution
 from tondo.app.cluster.capacity.service.measurements import Measurements
 from tondo.app.cluster.capacity.service.workload import Workload
 from tondo.serving.capacity.autoscaling import TARGET_LOAD
+from tondo.serving.capacity.caches import PopularityDistribution
 
 BENCHMARK_FEATURES, BENCHMARK_VIEWS = 28, 5
 """The size of a prediction that the benchmark stands for. Its model is a little larger."""

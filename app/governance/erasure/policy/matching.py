@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
 from typing import Any
 
-from tondo.app.governance.erasure.policy.pattern_search import PatternSet
+from tondo.features.erasures.pattern_search import PatternSet
 
 
 class KeyMatch(IntEnum):

@@ -22,7 +22,6 @@ from tondo.app.catalog.key_lineage import KeyVerdict
 from tondo.app.cluster.backup import StandbyReplicator, is_standby_enabled
 from tondo.app.data.streams import checkpoint_folder
 from tondo.app.errors import Conflict
-from tondo.app.governance.erasure.policy.pattern_search import PatternSet
 from tondo.app.governance.erasure.service import feature_values, summaries
 from tondo.app.governance.erasure.service.found_rows import SubjectEvents
 from tondo.app.governance.erasure.service.keyless_rows import keyless_rows
@@ -38,6 +37,7 @@ from tondo.app.models.runs import is_run_active, remove_backtest_leftovers
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
 from tondo.features.definitions.views import joined_views
+from tondo.features.erasures.pattern_search import PatternSet
 from tondo.features.offline.ingest import ERASED_AT_KEY
 from tondo.features.offline.lake import (
     OFFSET_COLUMN,

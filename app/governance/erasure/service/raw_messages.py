@@ -16,8 +16,8 @@ from uuid import UUID
 import pyarrow as pa
 
 from tondo.app.governance.erasure.policy.matching import KeyMatch, KeyMatcher
-from tondo.app.governance.erasure.policy.pattern_search import PatternSet
 from tondo.features.definitions.subject import Key, Subject
+from tondo.features.erasures.pattern_search import PatternSet
 from tondo.features.stream.message_letters import (
     BINARY_COLUMNS,
     MESSAGE_FIELD,

@@ -18,7 +18,6 @@ import pyarrow as pa
 
 from tondo.app.catalog.inventory import KeyColumns
 from tondo.app.errors import Conflict, NotFound
-from tondo.app.governance.erasure.policy.pattern_search import PatternSet
 from tondo.app.governance.erasure.service.feature_values import cell_key_columns
 from tondo.app.governance.erasure.service.found_rows import SubjectEvents
 from tondo.app.governance.erasure.service.inventory import with_undeclared_keys
@@ -32,6 +31,7 @@ from tondo.features.definitions.key_mappings import key_expressions
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
 from tondo.features.definitions.subject import Subject, is_compound
 from tondo.features.definitions.views import FeatureView
+from tondo.features.erasures.pattern_search import PatternSet
 from tondo.features.errors import ValueStateError
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import Expr

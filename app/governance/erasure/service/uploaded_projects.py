@@ -16,11 +16,11 @@ from tempfile import TemporaryDirectory
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
-from tondo.app.governance.erasure.policy.pattern_search import PatternSet
 from tondo.app.governance.erasure.service.scope import ErasureScope
 from tondo.app.models.runs import uploaded_project
 from tondo.app.projects.user_code import bundle_digests, resource_code
 from tondo.features.definitions.subject import Subject
+from tondo.features.erasures.pattern_search import PatternSet
 from tondo.features.reading.files import DataFile, data_file, file_digest
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import MultiFileTable

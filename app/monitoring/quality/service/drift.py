@@ -36,12 +36,7 @@ from tondo.app.monitoring.quality.policy.retraining import (
     decide_retraining,
 )
 from tondo.app.monitoring.quality.results.drift import ColumnDrift, DriftCheck, DriftOmissions
-from tondo.app.monitoring.quality.service.calendar_columns import calendar_columns
 from tondo.app.monitoring.quality.service.freshness import Freshness, check_freshness
-from tondo.app.monitoring.quality.service.indirect_strings import (
-    compare_string_columns,
-    indirect_string_columns,
-)
 from tondo.app.monitoring.quality.service.input_ledger import InputHistograms
 from tondo.app.monitoring.quality.service.labeled_rows import read_labeled_rows
 from tondo.app.monitoring.quality.service.recommenders import item_outputs
@@ -59,6 +54,7 @@ from tondo.features.offline.shuffle.row_sample import RowSample
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.errors import Forbidden
+from tondo.serving.monitoring.calendar_columns import calendar_columns
 from tondo.serving.monitoring.drift import (
     DriftPolicy,
     DriftReport,
@@ -67,6 +63,10 @@ from tondo.serving.monitoring.drift import (
     check_segments,
 )
 from tondo.serving.monitoring.drift import check as compare
+from tondo.serving.monitoring.indirect_strings import (
+    compare_string_columns,
+    indirect_string_columns,
+)
 from tondo.serving.monitoring.input_counts import (
     SCORE_COLUMN,
     histogram_from_counts,

@@ -25,13 +25,6 @@ from tondo.app.monitoring.quality.service.outcome_versions import (
     logged_services,
 )
 from tondo.app.monitoring.quality.service.outcomes import load_live_model, resolve_within
-from tondo.app.monitoring.quality.service.quality_sample import (
-    Stratum,
-    StratumCount,
-    count_strata,
-    sample_strata,
-    split_by_stratum,
-)
 from tondo.app.monitoring.quality.service.recommenders import (
     RETURNED_ITEM_METRICS,
     RETURNED_ITEMS_NOTE,
@@ -41,6 +34,13 @@ from tondo.features.definitions.library import resolve
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.system.progress import ProgressCallback
+from tondo.serving.monitoring.quality_sample import (
+    Stratum,
+    StratumCount,
+    count_strata,
+    sample_strata,
+    split_by_stratum,
+)
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.serving.prediction_logs.lake_tables import prediction_tables
 from tondo.training.canvas import CanvasModel

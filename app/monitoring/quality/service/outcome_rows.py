@@ -16,12 +16,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
-from tondo.app.monitoring.quality.service.row_matching import (
-    IS_ELIGIBLE,
-    ROW_TIME,
-    UNLIMITED,
-    MatchRule,
-)
 from tondo.features.algebra.view import valid_events
 from tondo.features.batch.join import spine_column
 from tondo.features.batch.timeline import Timeline
@@ -35,6 +29,12 @@ from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.offline.shuffle.spill import SPILL_BUCKETS, SpillBuffer
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
+from tondo.serving.monitoring.row_matching import (
+    IS_ELIGIBLE,
+    ROW_TIME,
+    UNLIMITED,
+    MatchRule,
+)
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.spine_checks import row_source
 from tondo.training.rows.forecast_rows import map_times

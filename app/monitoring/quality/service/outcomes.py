@@ -29,13 +29,6 @@ from tondo.app.monitoring.quality.service.outcome_rows import (
     row_column,
     value_column,
 )
-from tondo.app.monitoring.quality.service.request_batches import RequestBatches
-from tondo.app.monitoring.quality.service.row_matching import (
-    IS_AMBIGUOUS,
-    IS_ELIGIBLE,
-    ROW_TIME,
-    match_rows,
-)
 from tondo.features.batch.queries import Ints, Mask
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.plan import ServicePlan
@@ -45,6 +38,13 @@ from tondo.features.labels.engine import LabeledRows, label_batches
 from tondo.features.offline.join import create_local_join
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
+from tondo.serving.monitoring.request_batches import RequestBatches
+from tondo.serving.monitoring.row_matching import (
+    IS_AMBIGUOUS,
+    IS_ELIGIBLE,
+    ROW_TIME,
+    match_rows,
+)
 from tondo.training.canvas import CanvasModel
 from tondo.training.package.arrays import Floats
 from tondo.training.rows.labeled_spine import read_times, with_applied_sources

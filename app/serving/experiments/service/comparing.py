@@ -8,7 +8,9 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from tondo.app.catalog.specs import ExperimentSpec, MetricSpec
-from tondo.app.serving.experiments.policy.statistics import (
+from tondo.app.serving.experiments.results import ArmComparison, ArmVerdict
+from tondo.app.serving.experiments.service.measures import UnitValues
+from tondo.training.comparison.sequential import (
     Effect,
     Ints,
     apply_cuped,
@@ -17,8 +19,6 @@ from tondo.app.serving.experiments.policy.statistics import (
     optimal_mixture,
     paired_difference,
 )
-from tondo.app.serving.experiments.results import ArmComparison, ArmVerdict
-from tondo.app.serving.experiments.service.measures import UnitValues
 
 BETTER, WORSE, INCONCLUSIVE, BROKEN = (
     "better",

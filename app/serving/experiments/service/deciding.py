@@ -28,7 +28,6 @@ from tondo.app.models.runs import (
     open_gatekeeper,
     require_passed,
 )
-from tondo.app.serving.experiments.policy.statistics import Floats, mean_and_error
 from tondo.app.serving.experiments.results import AdaptedExperiment, DecidedExperiment
 from tondo.app.serving.experiments.service.comparing import MIN_UNITS
 from tondo.app.serving.experiments.service.outcome_metrics import OutcomeMetrics
@@ -39,6 +38,7 @@ from tondo.app.serving.experiments.service.report import (
 )
 from tondo.app.serving.experiments.service.study import load_study
 from tondo.features.values.naming import did_you_mean
+from tondo.training.comparison.sequential import Floats, mean_and_error
 
 _COMMAND = "tondo experiment"
 MIN_ARM_FRACTION = 0.05

@@ -11,11 +11,11 @@ import pyarrow.compute as pc
 
 from tondo.app.data.features import request_ids, spine_from_log
 from tondo.app.errors import BadInput
-from tondo.app.serving.experiments.policy.statistics import Ints
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.arms.split import CURRENT_ARM, SHADOW
+from tondo.training.comparison.sequential import Ints
 
 _KEY_SEPARATOR = "\x1f"
 """Separates the values in a unit's key. This control character does not occur in normal text."""

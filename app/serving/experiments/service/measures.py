@@ -15,10 +15,10 @@ import pyarrow.compute as pc
 from tondo.app.catalog.specs import MODEL_METRICS, QUALITY_METRIC, MetricSpec
 from tondo.app.errors import BadInput
 from tondo.app.monitoring.quality import RETURNED_ITEM_METRICS
-from tondo.app.serving.experiments.policy.statistics import Floats, Ints, unit_means
 from tondo.app.serving.experiments.service.exposures import Exposures, unit_keys
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.values.naming import did_you_mean
+from tondo.training.comparison.sequential import Floats, Ints, unit_means
 from tondo.training.package.answer import Answer
 from tondo.training.scoring.metrics import Outcomes, measure, standard_metrics
 

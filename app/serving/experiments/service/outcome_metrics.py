@@ -20,7 +20,6 @@ from tondo.app.monitoring.quality import (
     log_outcomes,
     summarize_pending,
 )
-from tondo.app.serving.experiments.policy.statistics import Ints
 from tondo.app.serving.experiments.service.exposures import Exposures
 from tondo.app.serving.experiments.service.measures import (
     LabeledRows,
@@ -30,6 +29,7 @@ from tondo.app.serving.experiments.service.measures import (
 )
 from tondo.app.serving.experiments.service.study import ExperimentStudy
 from tondo.training.canvas import CanvasModel
+from tondo.training.comparison.sequential import Ints
 
 
 class OutcomeMetrics:

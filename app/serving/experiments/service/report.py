@@ -12,12 +12,6 @@ from tondo.app.catalog.specs import MetricSpec
 from tondo.app.data.features import spine_from_log
 from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.installation.stores.offline import OfflineStores
-from tondo.app.serving.experiments.policy.statistics import (
-    SAMPLE_RATIO_ALPHA,
-    Ints,
-    chi_square_p_value,
-    fdr_threshold,
-)
 from tondo.app.serving.experiments.results import ExperimentArm, ExperimentReport
 from tondo.app.serving.experiments.service.comparing import (
     BROKEN,
@@ -39,6 +33,12 @@ from tondo.app.serving.experiments.service.outcome_metrics import OutcomeMetrics
 from tondo.app.serving.experiments.service.study import ExperimentStudy, load_study
 from tondo.app.times import format_time
 from tondo.features.system.progress import ProgressCallback
+from tondo.training.comparison.sequential import (
+    SAMPLE_RATIO_ALPHA,
+    Ints,
+    chi_square_p_value,
+    fdr_threshold,
+)
 
 _MAX_SEGMENTS = 20
 _MAX_MIXED_FRACTION = 0.01

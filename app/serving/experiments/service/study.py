@@ -18,7 +18,6 @@ from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.monitoring.quality import load_live_model, logged_services
 from tondo.app.serving.experiments.policy.arms import arm_labels
-from tondo.app.serving.experiments.policy.statistics import Floats, Ints
 from tondo.app.serving.experiments.service.exposures import (
     Exposures,
     build_exposures,
@@ -32,6 +31,7 @@ from tondo.features.offline.lake import Condition, Lake
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.serving.prediction_logs.lake_tables import prediction_tables
 from tondo.training.canvas import CanvasModel
+from tondo.training.comparison.sequential import Floats, Ints
 from tondo.training.definition.metrics import is_higher_better
 from tondo.training.package import load_package
 from tondo.training.package.answer import EMBEDDING

@@ -20,7 +20,6 @@ from tondo.app.serving.replay.service.candidate_features import CandidateFeature
 from tondo.app.serving.replay.service.feature_changes import model_inputs
 from tondo.app.serving.replay.service.history_changes import HistoryChanges
 from tondo.app.serving.replay.service.outcomes import ReplayOutcomeReader
-from tondo.app.serving.replay.service.package_answers import package_answers
 from tondo.app.serving.replay.service.parts import LogPart, mapper_for
 from tondo.app.serving.replay.service.reproduction import RECOMPUTED
 from tondo.app.serving.replay.service.scoring import different_scores, different_values
@@ -29,6 +28,7 @@ from tondo.features.batch.queries import Mask, to_contiguous
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.training.comparison.accumulator import Comparison
 from tondo.training.comparison.batch import ComparedBatch, ComparisonSettings
+from tondo.training.comparison.package_answers import package_answers
 from tondo.training.comparison.results import ReplayComparison
 from tondo.training.comparison.segments import check_segment
 from tondo.training.errors import Incomparable

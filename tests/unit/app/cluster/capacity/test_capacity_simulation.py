@@ -8,13 +8,13 @@ import numpy as np
 import pytest
 
 from tests.support.app.capacity import LOAD
-from tondo.app.cluster.capacity.service.caches import PopularityDistribution
 from tondo.app.cluster.capacity.service.measurements import load_measurements
 from tondo.app.cluster.capacity.service.serving import (
     REPLICA_CACHE_TTL_S,
     SHARED_CACHE_TTL_S,
     plan_reads,
 )
+from tondo.serving.capacity.caches import PopularityDistribution
 
 ENTITIES, RATE, WARM_S, LASTS_S = 3_000, 250.0, 60.0, 600.0
 

@@ -13,10 +13,10 @@ import pytest
 from tests.support.app.erasure_world import CARD, PAIR
 from tests.support.logged import bare
 from tondo.app.errors import BadInput
-from tondo.app.governance.erasure.policy.pattern_search import PatternSet
 from tondo.app.governance.erasure.service import key_file
 from tondo.app.governance.erasure.service.key_file import read_key_file
 from tondo.features.definitions.subject import Subject
+from tondo.features.erasures.pattern_search import PatternSet
 from tondo.features.values.keys import decode_key, key_bytes
 from tondo.serving.prediction_logs.buffer import BufferedLog, table_name
 from tondo.serving.prediction_logs.spool import SpoolSink

@@ -13,9 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.unit.conftest import times
-from tondo.app.monitoring.quality.service import quality_sample
-from tondo.app.monitoring.quality.service.quality_sample import count_strata, sample_strata
 from tondo.features.offline.shuffle import row_sample, spill
+from tondo.serving.monitoring import quality_sample
+from tondo.serving.monitoring.quality_sample import count_strata, sample_strata
 
 
 def numbered_batches(sizes: list[int]) -> Iterator[pa.Table]:

@@ -21,11 +21,11 @@ from tondo.app.catalog.deployment_status import (
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.monitoring.quality.service import quality_sample
 from tondo.app.monitoring.quality.service.live_quality import EvaluationPeriod, live_quality
 from tondo.app.serving.deployments.service.rollouts import check_outcomes
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.testing import ManualClock
+from tondo.serving.monitoring import quality_sample
 from tondo.serving.prediction_logs.lake_tables import LakePredictions, prediction_tables
 from tondo.training.gallery import Metric, ModelVersion
 from tondo.training.package.answer import PROBABILITY, Answer

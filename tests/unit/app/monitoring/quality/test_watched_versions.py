@@ -15,10 +15,10 @@ from tondo.app.catalog.resources import make
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import open_platform
 from tondo.app.monitoring.quality.policy.default_monitors import plan_monitor_changes
-from tondo.app.monitoring.quality.service.calendar_columns import calendar_columns
 from tondo.app.monitoring.quality.service.watched_version import resolve_monitored_version
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import DAY, HOUR
+from tondo.serving.monitoring.calendar_columns import calendar_columns
 from tondo.serving.monitoring.drift import Histogram, check
 
 

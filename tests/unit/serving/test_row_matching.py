@@ -9,14 +9,14 @@ import pyarrow as pa
 import pytest
 
 from tests.unit.conftest import times
-from tondo.app.monitoring.quality.service.row_matching import (
+from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
+from tondo.serving.monitoring.row_matching import (
     IS_AMBIGUOUS,
     IS_ELIGIBLE,
     ROW_TIME,
     MatchRule,
     match_rows,
 )
-from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 
 
 @pytest.mark.parametrize("takes_latest", [False, True])
