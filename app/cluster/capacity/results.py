@@ -1,10 +1,22 @@
 """The result of ``tondo capacity``. A ``monthly`` cost is null if a price is unknown."""
 
+from dataclasses import dataclass
 from typing import TypedDict
 
 
-class CapacityLoad(TypedDict):
-    """The plan's peak workload. ``hit_rate`` is null unless it was specified explicitly."""
+@dataclass(frozen=True, slots=True)
+class Workload:
+    """The peak load that the platform must handle.
+
+    Each prediction reads ``features`` features from ``views`` views. Each view holds ``entities``
+    entities, whose popularity follows Zipf's law with ``exponent``. ``hit_rate`` is the fraction of
+    reads served from caches; None estimates it for unbounded caches. ``model_bytes`` is the memory
+    per model, and ``log_rate`` is the fraction of predictions logged. ``availability`` is the
+    cluster's target uptime, and ``node_availability`` is the uptime of one node.
+
+    A view's history has ``events_per_entity`` events per entity. It is materialized every
+    ``refresh_interval_s`` seconds, in which ``changed_fraction`` of its entities get new events.
+    """
 
     predictions_per_s: float
     features: int
@@ -69,8 +81,9 @@ class CapacityMaterialization(TypedDict):
     writes_per_s: float
 
 
-class CapacityLimit(TypedDict):
-    """A bottleneck. ``load`` is its utilization (1 is saturated) and ``then`` is the remedy."""
+@dataclass(frozen=True, slots=True)
+class Bottleneck:
+    """A potential bottleneck, its utilization (``load``, 1 is saturated) and the remedy."""
 
     part: str
     load: float
@@ -78,8 +91,9 @@ class CapacityLimit(TypedDict):
     then: str
 
 
-class CapacityMeasurement(TypedDict):
-    """A benchmark result that the plan is based on."""
+@dataclass(frozen=True, slots=True)
+class BenchmarkValue:
+    """A named benchmark measurement and the report it came from."""
 
     name: str
     value: float
@@ -89,7 +103,7 @@ class CapacityMeasurement(TypedDict):
 class CapacityPlan(TypedDict):
     """A workload's nodes, storage and costs, plus its bottlenecks by descending utilization."""
 
-    load: CapacityLoad
+    load: Workload
     replicas: CapacityReplicas
     reads: CapacityReads
     nodes: list[CapacityNodes]
@@ -97,5 +111,5 @@ class CapacityPlan(TypedDict):
     materialization: CapacityMaterialization
     monthly: float | None
     currency: str
-    limits: list[CapacityLimit]
-    measured: list[CapacityMeasurement]
+    limits: list[Bottleneck]
+    measured: list[BenchmarkValue]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.app.cluster.capacity.service.workload import Workload
+from tondo.app.cluster.capacity.results import Workload
 
 LOAD = Workload(
     predictions_per_s=100_000, features=28, views=5, entities=1_000_000, exponent=1.1,

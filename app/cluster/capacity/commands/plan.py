@@ -12,9 +12,8 @@ from tondo.app.errors import BadInput, usage
 from tondo.app.terminal.output import Output, OutputOption, show_result
 
 if TYPE_CHECKING:
-    from tondo.app.cluster.capacity.results import CapacityPlan
+    from tondo.app.cluster.capacity.results import CapacityPlan, Workload
     from tondo.app.cluster.capacity.service.plan import CapacityEstimate
-    from tondo.app.cluster.capacity.service.workload import Workload
 
 
 def capacity(
@@ -77,11 +76,11 @@ def capacity(
 ) -> None:
     """Estimate a workload's nodes, storage, costs and bottlenecks."""
     from tondo.app.cluster.capacity.commands.text import format_plan_lines
+    from tondo.app.cluster.capacity.results import Workload
     from tondo.app.cluster.capacity.service.measurements import load_measurements
     from tondo.app.cluster.capacity.service.plan import plan_capacity
     from tondo.app.cluster.capacity.service.prices import load_prices
     from tondo.app.cluster.capacity.service.serving import BENCHMARK_FEATURES, BENCHMARK_VIEWS
-    from tondo.app.cluster.capacity.service.workload import Workload
     from tondo.app.installation.settings import load_settings
     from tondo.features.durations import parse_duration
 
@@ -123,25 +122,7 @@ def _plan_to_json(workload: Workload, plan: CapacityEstimate, currency: str) -> 
     """Converts a plan to its JSON representation."""
     reads, loads = plan.replicas.reads, plan.materialization
     return {
-        "load": {
-            "predictions_per_s": workload.predictions_per_s,
-            "features": workload.features,
-            "views": workload.views,
-            "entities": workload.entities,
-            "exponent": workload.exponent,
-            "hit_rate": workload.hit_rate,
-            "models": workload.models,
-            "model_bytes": workload.model_bytes,
-            "log_rate": workload.log_rate,
-            "events_per_s": workload.events_per_s,
-            "event_bytes": workload.event_bytes,
-            "retention_days": workload.retention_days,
-            "availability": workload.availability,
-            "node_availability": workload.node_availability,
-            "events_per_entity": workload.events_per_entity,
-            "changed_fraction": workload.changed_fraction,
-            "refresh_interval_s": workload.refresh_interval_s,
-        },
+        "load": workload,
         "replicas": {"number": plan.replicas.number, "cpu_us": round(plan.replicas.cpu_us, 1)},
         "reads": {
             "replica_cache_hit_rate": round(1 - reads.cache.missing, 4),
@@ -170,17 +151,6 @@ def _plan_to_json(workload: Workload, plan: CapacityEstimate, currency: str) -> 
         },
         "monthly": plan.total,
         "currency": currency,
-        "limits": [
-            {
-                "part": bottleneck.part,
-                "load": bottleneck.load,
-                "why": bottleneck.why,
-                "then": bottleneck.then,
-            }
-            for bottleneck in plan.limits
-        ],
-        "measured": [
-            {"name": measurement.name, "value": measurement.value, "source": measurement.source}
-            for measurement in plan.measured
-        ],
+        "limits": list(plan.limits),
+        "measured": list(plan.measured),
     }

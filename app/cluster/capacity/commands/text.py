@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from tondo.app.cluster.capacity.results import Workload
 from tondo.app.cluster.capacity.service.nodes import NodeGroup
 from tondo.app.cluster.capacity.service.plan import CapacityEstimate
 from tondo.app.cluster.capacity.service.prices import NodeType, Prices
-from tondo.app.cluster.capacity.service.workload import Workload
 from tondo.app.terminal.text import align_columns, format_count
 
 _BYTE_UNITS = ("bytes", "kB", "MB", "GB", "TB", "PB", "EB")

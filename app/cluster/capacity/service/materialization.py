@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from tondo.app.cluster.capacity.results import Workload
 from tondo.app.cluster.capacity.service.measurements import Measurements
-from tondo.app.cluster.capacity.service.workload import Workload
 from tondo.features.online.loading.incremental import max_incremental_rows
 
 _BENCHMARK_FEATURES = 12

@@ -9,20 +9,12 @@ from typing import Any
 
 import orjson
 
+from tondo.app.cluster.capacity.results import BenchmarkValue
 from tondo.app.errors import BadInput
 from tondo.app.installation.settings import CONFIG_DIR
 
 _DEFAULTS_FILE = CONFIG_DIR / "capacity" / "measured.json"
 _REPORT_HINT = "Create a report with tondo bench NAME --json FILE."
-
-
-@dataclass(frozen=True, slots=True)
-class BenchmarkValue:
-    """A named benchmark measurement and the report it came from."""
-
-    name: str
-    value: float
-    source: str
 
 
 @dataclass(slots=True)

@@ -6,10 +6,10 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from tondo.app.cluster.capacity.results import Workload
 from tondo.app.cluster.capacity.service.measurements import Measurements
 from tondo.app.cluster.capacity.service.prices import NodeKind, NodeType, Prices
 from tondo.app.cluster.capacity.service.serving import SHARED_CACHE_TTL_S, ReplicaEstimate
-from tondo.app.cluster.capacity.service.workload import Workload
 from tondo.app.installation.settings import Settings
 from tondo.features.system.ray_internals import haproxy_threads
 from tondo.serving.capacity.autoscaling import TARGET_LOAD

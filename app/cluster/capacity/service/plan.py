@@ -6,11 +6,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from math import floor, log10
 
+from tondo.app.cluster.capacity.results import BenchmarkValue, Bottleneck, Workload
 from tondo.app.cluster.capacity.service.materialization import (
     MaterializationEstimate,
     plan_materialization,
 )
-from tondo.app.cluster.capacity.service.measurements import BenchmarkValue, Measurements
+from tondo.app.cluster.capacity.service.measurements import Measurements
 from tondo.app.cluster.capacity.service.nodes import (
     DAY_S,
     GB,
@@ -23,7 +24,6 @@ from tondo.app.cluster.capacity.service.nodes import (
 )
 from tondo.app.cluster.capacity.service.prices import Prices
 from tondo.app.cluster.capacity.service.serving import ReplicaEstimate, plan_replicas
-from tondo.app.cluster.capacity.service.workload import Workload
 from tondo.app.installation.settings import ServingSettings, Settings
 from tondo.serving.capacity.caches import PopularityDistribution
 
@@ -33,16 +33,6 @@ _MAX_RAY_NODES = 2_000
 https://github.com/ray-project/ray/blob/master/release/benchmarks/README.md
 """
 _SPLIT_HINT = "Split the models across multiple installations."
-
-
-@dataclass(frozen=True, slots=True)
-class Bottleneck:
-    """A potential bottleneck, its utilization (1 is saturated) and the remedy."""
-
-    part: str
-    load: float
-    why: str
-    then: str
 
 
 @dataclass(frozen=True, slots=True)

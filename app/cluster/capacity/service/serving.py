@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
+from tondo.app.cluster.capacity.results import Workload
 from tondo.app.cluster.capacity.service.measurements import Measurements
-from tondo.app.cluster.capacity.service.workload import Workload
 from tondo.serving.capacity.autoscaling import TARGET_LOAD
 from tondo.serving.capacity.caches import PopularityDistribution
 

@@ -11,6 +11,7 @@ import pytest
 
 from tests.conftest import Tondo
 from tests.support.app.capacity import LOAD
+from tondo.app.cluster.capacity.results import Workload
 from tondo.app.cluster.capacity.service.measurements import load_measurements
 from tondo.app.cluster.capacity.service.nodes import (
     cluster_availability,
@@ -19,7 +20,6 @@ from tondo.app.cluster.capacity.service.nodes import (
 )
 from tondo.app.cluster.capacity.service.plan import CapacityEstimate, plan_capacity
 from tondo.app.cluster.capacity.service.prices import load_prices
-from tondo.app.cluster.capacity.service.workload import Workload
 from tondo.app.errors import BadInput
 from tondo.app.installation.settings import load_settings
 
