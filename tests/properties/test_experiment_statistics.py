@@ -10,7 +10,6 @@ from tondo.app.serving.experiments.service.comparing import (
     BETTER,
     INCONCLUSIVE,
     WORSE,
-    ArmEffect,
     assess_arm,
 )
 from tondo.app.serving.experiments.service.deciding import allocate_fractions, win_probabilities
@@ -131,13 +130,18 @@ def test_the_same_number_for_everybody_is_no_difference() -> None:
 
 def test_a_verdict_names_what_got_worse() -> None:
     """A gain in the first metric is no reason against an arm."""
-    gain = ArmEffect("revenue", "b", (500, 500), 20, 1, 0.7, 1.5, 0.001, BETTER)
-    loss = ArmEffect("latency_ms", "b", (500, 500), 2, 1, 0.5, 1.5, 0.001, WORSE)
-    same = ArmEffect("degraded", "b", (500, 500), 0, 0, -0.1, 0.1, 1.0, INCONCLUSIVE)
+    gain, loss, same = (
+        {"metric": metric, "low": low, "high": high, "verdict": verdict}
+        for metric, low, high, verdict in (
+            ("revenue", 0.7, 1.5, BETTER),
+            ("latency_ms", 0.5, 1.5, WORSE),
+            ("degraded", -0.1, 0.1, INCONCLUSIVE),
+        )
+    )
     slower = "latency_ms is 0.5 to 1.5 higher than in the control arm"
-    assert assess_arm("b", "a", [gain, same, loss]).text == f"b is worse: {slower}."
-    assert assess_arm("b", "a", [loss, same]).text == f"b is worse: {slower}."
-    assert assess_arm("b", "a", [gain, same]).verdict == BETTER
+    assert assess_arm("b", "a", [gain, same, loss])["text"] == f"b is worse: {slower}."
+    assert assess_arm("b", "a", [loss, same])["text"] == f"b is worse: {slower}."
+    assert assess_arm("b", "a", [gain, same])["verdict"] == BETTER
 
 
 def test_pairs_find_what_two_samples_do_not() -> None:

@@ -35,54 +35,6 @@ _TIMELINE_POINTS = 24
 
 
 @dataclass(frozen=True, slots=True)
-class ArmEffect:
-    """An arm compared with the control on a single metric.
-
-    ``low`` and ``high`` are the confidence bounds, or None if the sample is too small. ``verdict``
-    applies to this metric only.
-    """
-
-    metric: str
-    arm: str
-    units: tuple[int, int]
-    control: float | None = None
-    difference: float | None = None
-    low: float | None = None
-    high: float | None = None
-    p_value: float | None = None
-    verdict: str = INCONCLUSIVE
-    segment: str = ""
-
-    def data(self) -> ArmComparison:
-        """Returns the comparison as JSON-serializable data."""
-        return {
-            "metric": self.metric,
-            "arm": self.arm,
-            "units": self.units,
-            "control": self.control,
-            "difference": self.difference,
-            "low": self.low,
-            "high": self.high,
-            "pValue": self.p_value,
-            "verdict": self.verdict,
-            "segment": self.segment,
-        }
-
-
-@dataclass(frozen=True, slots=True)
-class ArmAssessment:
-    """The verdict on an arm, with a sentence that explains it."""
-
-    arm: str
-    verdict: str
-    text: str
-
-    def data(self) -> ArmVerdict:
-        """Returns the verdict as JSON-serializable data."""
-        return {"arm": self.arm, "verdict": self.verdict, "text": self.text}
-
-
-@dataclass(frozen=True, slots=True)
 class ArmPair:
     """A metric's per-unit values in the control and a treatment arm, optionally for a segment."""
 
@@ -110,7 +62,7 @@ class ArmPair:
         return replace(self, control=control, treated=treatment)
 
 
-def compare_arms(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> list[ArmEffect]:
+def compare_arms(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> list[ArmComparison]:
     """Tests all control-treatment pairs jointly, controlling the false discovery rate."""
     mixture = optimal_mixture(spec.units, spec.alpha)
     effects = [_estimate_effect(pair, spec.shadow) for pair in pairs]
@@ -189,56 +141,52 @@ def effect_timeline(
 
 def _build_comparison(
     pair: ArmPair, effect: Effect | None, mixture: float, alpha: float
-) -> ArmEffect:
-    comparison = ArmEffect(pair.metric.name, pair.arm, pair.units, segment=pair.segment)
-    if effect is None:
-        return comparison
-    low, high = effect.interval(mixture, alpha)
-    verdict = INCONCLUSIVE
-    if low > 0 or high < 0:
-        verdict = BETTER if (low > 0) == (pair.metric.better == "higher") else WORSE
-    return replace(
-        comparison,
-        control=effect.control,
-        difference=effect.difference,
-        low=low,
-        high=high,
-        p_value=effect.p_value(mixture),
-        verdict=verdict,
-    )
+) -> ArmComparison:
+    low, high, verdict = None, None, INCONCLUSIVE
+    if effect is not None:
+        low, high = effect.interval(mixture, alpha)
+        if low > 0 or high < 0:
+            verdict = BETTER if (low > 0) == (pair.metric.better == "higher") else WORSE
+    return {
+        "metric": pair.metric.name,
+        "arm": pair.arm,
+        "units": pair.units,
+        "control": effect.control if effect else None,
+        "difference": effect.difference if effect else None,
+        "low": low,
+        "high": high,
+        "pValue": effect.p_value(mixture) if effect else None,
+        "verdict": verdict,
+        "segment": pair.segment,
+    }
 
 
-def assess_arm(arm: str, control: str, comparisons: Sequence[ArmEffect]) -> ArmAssessment:
+def assess_arm(arm: str, control: str, comparisons: Sequence[ArmComparison]) -> ArmVerdict:
     """Returns the overall verdict for an arm, based on the primary metric.
 
     A significant regression in any metric results in the verdict "worse".
     """
     primary, *secondary_metrics = comparisons
-    regressions = [comparison for comparison in comparisons if comparison.verdict == WORSE]
-    if primary.low is None:
-        sizes = " and ".join(f"{n:,}" for n in primary.units)
-        text = f"{control} and {arm} have {sizes} units with a value for {primary.metric}"
-        text += f"; each arm needs at least {MIN_UNITS}"
-        return ArmAssessment(arm, INCONCLUSIVE, f"Not enough data yet: {text}.")
-    if primary.verdict == INCONCLUSIVE and not regressions:
-        return ArmAssessment(
-            arm,
-            INCONCLUSIVE,
-            f"No difference found yet: with {arm}, {_describe_interval(primary)}.",
-        )
-    if primary.verdict == BETTER and not regressions:
+    regressions = [comparison for comparison in comparisons if comparison["verdict"] == WORSE]
+    verdict = primary["verdict"]
+    if primary["low"] is None:
+        sizes = " and ".join(f"{n:,}" for n in primary["units"])
+        text = f"{control} and {arm} have {sizes} units with a value for {primary['metric']}"
+        text = f"Not enough data yet: {text}; each arm needs at least {MIN_UNITS}."
+    elif regressions:
+        verdict = WORSE
+        text = f"{arm} is worse: {'; '.join(map(_describe_interval, regressions))}."
+    elif verdict == BETTER:
         suffix = ", and no other metric is significantly worse" if secondary_metrics else ""
-        return ArmAssessment(
-            arm, BETTER, f"{arm} is better: {_describe_interval(primary)}{suffix}."
-        )
-    return ArmAssessment(
-        arm, WORSE, f"{arm} is worse: {'; '.join(map(_describe_interval, regressions))}."
-    )
+        text = f"{arm} is better: {_describe_interval(primary)}{suffix}."
+    else:
+        text = f"No difference found yet: with {arm}, {_describe_interval(primary)}."
+    return {"arm": arm, "verdict": verdict, "text": text}
 
 
-def _describe_interval(comparison: ArmEffect) -> str:
+def _describe_interval(comparison: ArmComparison) -> str:
     """Describes the confidence interval in words."""
-    metric, low, high = comparison.metric, comparison.low, comparison.high
+    metric, low, high = comparison["metric"], comparison["low"], comparison["high"]
     assert low is not None
     assert high is not None
     if low > 0 or high < 0:

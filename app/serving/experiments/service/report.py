@@ -15,7 +15,6 @@ from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.serving.experiments.results import ExperimentArm, ExperimentReport
 from tondo.app.serving.experiments.service.comparing import (
     BROKEN,
-    ArmAssessment,
     ArmPair,
     assess_arm,
     compare_arms,
@@ -93,7 +92,7 @@ def build_report(
         result["notes"] = notes
     if problem:
         result["decisions"] = [
-            ArmAssessment(arm, BROKEN, problem).data() for arm in study.treatment_arms
+            {"arm": arm, "verdict": BROKEN, "text": problem} for arm in study.treatment_arms
         ]
         return result
     advance("compare", 2, 3)
@@ -175,10 +174,10 @@ def _add_comparisons(
     comparisons = compare_arms(pairs, study.spec)
     primary_metric = study.spec.metrics[0].name
     alpha = fdr_threshold(
-        [m.p_value for m in comparisons if m.p_value is not None], study.spec.alpha
+        [m["pValue"] for m in comparisons if m["pValue"] is not None], study.spec.alpha
     )
     decisions = [
-        assess_arm(arm, study.control, [m for m in comparisons if m.arm == arm])
+        assess_arm(arm, study.control, [m for m in comparisons if m["arm"] == arm])
         for arm in study.treatment_arms
     ]
     segment_comparisons = compare_arms(
@@ -186,9 +185,9 @@ def _add_comparisons(
     )
     return {
         **result,
-        "decisions": [decision.data() for decision in decisions],
-        "metrics": [comparison.data() for comparison in comparisons],
-        "segments": [comparison.data() for comparison in segment_comparisons],
+        "decisions": decisions,
+        "metrics": comparisons,
+        "segments": segment_comparisons,
         "course": {
             p.arm: effect_timeline(p, study.spec, alpha)
             for p in pairs
