@@ -21,6 +21,9 @@ _TYPES: dict[str, Any] = {
     "str": str,
 }
 
+ConfigOption = Annotated[
+    Path | None, typer.Option("--config", help="A settings file; overrides the defaults.")
+]
 ProjectOption = Annotated[
     Path | None,
     typer.Option("--project", help="Read definitions from this directory instead of the catalog."),

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from tondo.app.client.command_options import ConfigOption
 from tondo.app.client.session import platform, use_config
 from tondo.app.terminal.output import Output, OutputOption, show_result
 from tondo.app.terminal.progress import progress
@@ -15,9 +15,6 @@ if TYPE_CHECKING:
     from tondo.app.cluster.regions.results import RegionStatus
 
 app = typer.Typer(help="Choose the region whose platform may write.", no_args_is_help=True)
-ConfigOption = Annotated[
-    Path | None, typer.Option("--config", help="A settings file; overrides the defaults.")
-]
 
 
 @app.command()

@@ -10,6 +10,7 @@ from typing import Annotated
 
 import typer
 
+from tondo.app.client.command_options import ConfigOption
 from tondo.app.errors import Usage, usage
 from tondo.app.installation import entry_point
 from tondo.app.terminal.output import print_note
@@ -68,9 +69,7 @@ def serve(
         str | None, typer.Option(help="Overrides http.host. Beyond loopback, it serves TLS.")
     ] = None,
     port: Annotated[int | None, typer.Option(help="Overrides the setting http.port.")] = None,
-    config: Annotated[
-        Path | None, typer.Option("--config", help="A settings file; overrides the defaults.")
-    ] = None,
+    config: ConfigOption = None,
 ) -> None:
     """Serve an exported file or follow a platform, without Ray.
 

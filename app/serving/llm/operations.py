@@ -144,17 +144,8 @@ def list_llm_keys(platform: Platform, who: Identity) -> list[ListedLlmKey]:
 def create_llm_key(platform: Platform, request: NewLlmKey) -> CreatedLlmKey:
     """Creates a gateway API key. Its secret is returned only once."""
     expires_at = platform.clock.now() + request.days * DAY if request.days else 0
-    secret = _key_file(platform).create(
-        request.name,
-        project=request.project,
-        user=request.user,
-        models=request.models,
-        scopes=request.scopes,
-        usd_per_month=request.usd_per_month,
-        requests_per_minute=request.requests_per_minute,
-        tokens_per_minute=request.tokens_per_minute,
-        expires_at=expires_at,
-    )
+    limits = request.model_dump(exclude={"name", "days"})
+    secret = _key_file(platform).create(request.name, **limits, expires_at=expires_at)
     wait_for_replicas(platform)
     return {"name": request.name, "key": secret}
 

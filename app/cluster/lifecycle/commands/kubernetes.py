@@ -8,14 +8,13 @@ from typing import Annotated
 
 import typer
 
+from tondo.app.client.command_options import ConfigOption
 from tondo.app.terminal.output import echo, print_note
 
 
 def kubernetes(
     folder: Annotated[Path, typer.Argument(help="The output folder.")] = Path("kubernetes"),
-    config: Annotated[
-        Path | None, typer.Option("--config", help="A settings file; overrides the defaults.")
-    ] = None,
+    config: ConfigOption = None,
     image: Annotated[
         str | None, typer.Option(help="The image name, including its registry. Default: tondo.")
     ] = None,

@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from tondo.app.client.command_options import ConfigOption
 from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import platform, use_config
 from tondo.app.errors import BadInput
@@ -18,9 +19,7 @@ from tondo.features import compiled
 
 
 def up(
-    config: Annotated[
-        Path | None, typer.Option("--config", help="A settings file; overrides the defaults.")
-    ] = None,
+    config: ConfigOption = None,
     address: Annotated[
         str | None, typer.Option("--address", help="Use this Ray cluster instead of starting one.")
     ] = None,
@@ -104,9 +103,7 @@ def down() -> None:
 
 
 def env(
-    config: Annotated[
-        Path | None, typer.Option("--config", help="A settings file; overrides the defaults.")
-    ] = None,
+    config: ConfigOption = None,
     head: Annotated[
         bool, typer.Option("--head", help="Add the variables for `ray.redis_url`.")
     ] = False,

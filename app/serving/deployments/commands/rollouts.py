@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Annotated, Final, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client
 from tondo.app.errors import usage
 from tondo.app.terminal.output import Output, OutputOption, echo, show_result
@@ -26,18 +27,6 @@ DeploymentArgument = Annotated[
     str, typer.Argument(metavar="DEPLOYMENT", help="The name of a deployment.")
 ]
 ReasonOption = Annotated[str, typer.Option(help="The reason, for the audit log.")]
-FromOption = Annotated[
-    int | None,
-    typer.Option(
-        "--from", min=1, metavar="VERSION", help="The version to roll back (default: current)."
-    ),
-]
-ToOption = Annotated[
-    int | None,
-    typer.Option(
-        "--to", min=1, metavar="VERSION", help="The version to return to (default: previous)."
-    ),
-]
 _RolloutAction = Literal["pause", "resume", "abort"]
 
 
@@ -81,21 +70,14 @@ def promote(
 
 
 @app.command()
-def undo(
-    name: DeploymentArgument,
-    from_version: FromOption = None,
-    to_version: ToOption = None,
-    reason: ReasonOption = "",
-    output: OutputOption = Output.table,
-) -> None:
+@with_options("_undo_adapter")
+def undo(name: DeploymentArgument, output: OutputOption = Output.table, **options: Any) -> None:
     """Revert to the previous version, restoring the alias or pinned version number.
 
     Repeating an undo changes nothing. To go further back, name a version.
     """
     with usage():
-        result = current_client().rollout(
-            name, "undo", reason=reason, from_version=from_version, to_version=to_version
-        )
+        result = current_client().rollout(name, "undo", **options)
     show_result(result, output, lambda: format_undo(name, result))
 
 
