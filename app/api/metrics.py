@@ -33,6 +33,6 @@ def metrics(
             for line in lines
         ]
         for name, lines in visible_metric_lines(
-            recent_metrics, platform, who, recent_metrics.names
+            recent_metrics, platform, who, recent_metrics.label_names
         ).items()
     }

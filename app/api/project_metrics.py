@@ -8,7 +8,6 @@ from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.api.recent_metrics import MetricLine, RecentMetrics
 from tondo.app.catalog.ownership import projects_by_subject
 from tondo.app.installation.compose import Platform
-from tondo.app.monitoring.diagnostics import load_metric_descriptions
 
 
 def visible_metric_lines(
@@ -33,15 +32,10 @@ def visible_metric_lines(
         project = value if label == "project" else projects.get(f"streams/{value}", "")
         return identity.may(Role.VIEWER, project)
 
-    labels_by_metric = {
-        name: description["by"]
-        for group in load_metric_descriptions().values()
-        for name, description in group.items()
-    }
     return {
         name: [
             line for line in recent_metrics.lines(name, now) if is_visible(names[0], line.labels[0])
         ]
-        for name, names in labels_by_metric.items()
+        for name, names in recent_metrics.label_names.items()
         if name in metrics and names and names[0] in ("project", "stream")
     }

@@ -39,8 +39,7 @@ class RecentMetrics:
     """
 
     def __init__(self, label_names: Mapping[str, Sequence[str]]) -> None:
-        self._label_names = label_names
-        self.names = tuple(label_names)
+        self.label_names = label_names
         self._lock = threading.Lock()
         self._last_samples: dict[SeriesKey, tuple[float, int]] = {}
         self._has_baseline = False
@@ -57,9 +56,9 @@ class RecentMetrics:
             minute_values = self._values_by_minute.setdefault(now // RESOLUTION * RESOLUTION, {})
             for sample in samples:
                 name = sample.name.removeprefix(RAY_METRIC_PREFIX).removesuffix("_bucket")
-                if name not in self._label_names:
+                if name not in self.label_names:
                     continue
-                labels = tuple(sample.labels.get(label, "") for label in self._label_names[name])
+                labels = tuple(sample.labels.get(label, "") for label in self.label_names[name])
                 values = minute_values.setdefault(name, defaultdict(float))
                 if not name.endswith((_HISTOGRAM_SUFFIX, _COUNTER_SUFFIX)):
                     values[labels] = max(values[labels], sample.value)

@@ -106,51 +106,34 @@ class RouteGroup(APIRouter):
         """
         access = self.needs[method, path] = RouteAccess(role, scope, (method, path), reads_data)
 
-        def register(handler: Handler) -> Handler:
-            extensions = {"x-role": role.word, "x-scope": scope.name.lower()}
-            self.add_api_route(
-                path,
-                handler,
-                methods=[method],
-                dependencies=[Depends(access.check)],
-                openapi_extra=extensions,
-                response_model=self._declare_result(method, path, handler, result),
-                **options,
-            )
-            return handler
-
-        return register
+        options["openapi_extra"] = {"x-role": role.word, "x-scope": scope.name.lower()}
+        return self._register(method, path, result, dependencies=[Depends(access.check)], **options)
 
     def add_scoped[Handler: Callable[..., Any]](
         self, method: str, path: str, *, result: Any = None, **options: Any
     ) -> Callable[[Handler], Handler]:
         """Returns a decorator that registers a route which checks the key's patterns itself."""
 
-        def register(handler: Handler) -> Handler:
-            self.add_api_route(
-                path,
-                handler,
-                methods=[method],
-                openapi_extra={"x-role": "follower", "x-scope": "key"},
-                response_model=self._declare_result(method, path, handler, result),
-                **options,
-            )
-            return handler
-
-        return register
+        options["openapi_extra"] = {"x-role": "follower", "x-scope": "key"}
+        return self._register(method, path, result, **options)
 
     def add_public[Handler: Callable[..., Any]](self, path: str) -> Callable[[Handler], Handler]:
         """Returns a decorator that registers a GET route with no role check."""
 
+        return self._register("GET", path, None)
+
+    def _register[Handler: Callable[..., Any]](
+        self, method: str, path: str, result: Any, **options: Any
+    ) -> Callable[[Handler], Handler]:
         def register(handler: Handler) -> Handler:
-            model = self._declare_result("GET", path, handler)
-            self.add_api_route(path, handler, response_model=model)
+            model = self._declare_result(method, path, handler, result)
+            self.add_api_route(path, handler, methods=[method], response_model=model, **options)
             return handler
 
         return register
 
     def _declare_result(
-        self, method: str, path: str, handler: Callable[..., Any], result_type: Any = None
+        self, method: str, path: str, handler: Callable[..., Any], result_type: Any
     ) -> Any:
         """Records a route's result type and returns the ``response_model`` for FastAPI.
 

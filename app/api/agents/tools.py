@@ -69,10 +69,7 @@ class McpTool:
                 fields[name] = (parameter.annotation, default)
         if self.operation.changes:
             fields["confirm"] = (str, Field("", description=_CONFIRM_DESCRIPTION))
-        body_models = (
-            p.annotation for p in self.operation.parts.values() if is_body_model(p.annotation)
-        )
-        allows_extra = any(body.model_config.get("extra") == "allow" for body in body_models)
+        allows_extra = any(body.model_config.get("extra") == "allow" for body in self._bodies)
         config = ConfigDict(extra="allow" if allows_extra else "forbid")
         return create_model(self.name, __config__=config, **fields)
 
@@ -102,11 +99,8 @@ class McpTool:
     def _execute(self, run_operation: Run, arguments: Mapping[str, Any]) -> Any:
         """Runs the operation, uploading inline rows and previewing any output rows."""
         body = arguments.get("request")
-        if (
-            isinstance(body, dict)
-            and _ROWS_FIELD in self._file_fields
-            and body.get(_ROWS_FIELD) is not None
-        ):
+        takes_file = any(_ROWS_FIELD in file_fields(model) for model in self._bodies)
+        if isinstance(body, dict) and takes_file and body.get(_ROWS_FIELD) is not None:
             file = body[_ROWS_FIELD]
             if isinstance(file, list):
                 upload: UploadedFile = run_operation(
@@ -138,12 +132,8 @@ class McpTool:
         return state["result"]
 
     @property
-    def _file_fields(self) -> set[str]:
-        """The names of the request fields that reference files."""
-        body_models = (
-            p.annotation for p in self.operation.parts.values() if is_body_model(p.annotation)
-        )
-        return {name for body in body_models for name in file_fields(body)}
+    def _bodies(self) -> list[type[BaseModel]]:
+        return [p.annotation for p in self.operation.parts.values() if is_body_model(p.annotation)]
 
     @property
     def description(self) -> str:

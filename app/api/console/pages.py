@@ -27,7 +27,7 @@ from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.data.discovery import operations as discovery_operations
 from tondo.app.data.discovery import routes as discovery_routes
 from tondo.app.data.features import describe_state
-from tondo.app.data.streams import DeadLetterReason, count_dead_letter_reasons
+from tondo.app.data.streams import count_dead_letter_reasons
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.governance.audit import ProjectAuditEntry, latest_changes
 from tondo.app.installation.compose import Platform
@@ -224,45 +224,35 @@ def feature(platform: PlatformDep, who: Caller, view: str) -> HTMLResponse:
     statistics = description["statistics"]["features"] if "statistics" in description else []
     graph = discovery_routes.lineage(platform, who, f"feature/{view}:*")
     source = description.get("source")
+    definition = (
+        _visible_source(platform, who, source["name"]) if isinstance(source, dict) else None
+    )
+    derived = None
+    if definition is not None and definition.derived is not None:
+        derived = {
+            **describe_derivation(definition.derived),
+            **describe_state(platform, definition),
+        }
     return render_page(
         "feature",
         who,
         **{"statistics": None, "entity": None, **description},
         measured={feature_stats["feature"]: feature_stats for feature_stats in statistics},
         of=graph["of"],
-        reasons=_dead_letter_reasons(platform, who, source["name"])
-        if isinstance(source, dict)
-        else [],
+        reasons=[] if definition is None else count_dead_letter_reasons(platform, definition),
         picture=layout_lineage(graph),
-        derived=_derivation(platform, who, source["name"]) if isinstance(source, dict) else None,
+        derived=derived,
     )
 
 
-def _derivation(platform: Platform, identity: Identity, name: str) -> dict[str, object] | None:
-    """Returns the code and the state of a derived source, if the caller has access to it."""
+def _visible_source(platform: Platform, identity: Identity, name: str) -> Source | None:
+    """Returns a source's definition, if the caller has access to it."""
     with platform.catalog() as catalog:
         stored = catalog.find("Source", name)
     if stored is None or not identity.may(Role.VIEWER, stored.resource.project):
         return None
     source = stored.resource.definition
-    if not isinstance(source, Source) or source.derived is None:
-        return None
-    return {**describe_derivation(source.derived), **describe_state(platform, source)}
-
-
-def _dead_letter_reasons(
-    platform: Platform, identity: Identity, source: str
-) -> list[DeadLetterReason]:
-    """Returns a source's dead letter reasons, if the caller has access to the source."""
-    with platform.catalog() as catalog:
-        resources = [entry.resource for entry in catalog.list("Source")]
-    visible_sources = [
-        resource.definition for resource in resources if identity.may(Role.VIEWER, resource.project)
-    ]
-    for definition in visible_sources:
-        if isinstance(definition, Source) and definition.name == source:
-            return count_dead_letter_reasons(platform, definition)
-    return []
+    return source if isinstance(source, Source) else None
 
 
 @routes.add("GET", "/runs", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)

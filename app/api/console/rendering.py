@@ -51,14 +51,11 @@ def render_page(
     return HTMLResponse(html, status, {"Cache-Control": "no-store", **_SECURITY_HEADERS})
 
 
-def console_link(*parts: str) -> str:
-    """Returns the path of a console page."""
-    return "/".join([CONSOLE_PATH, *(quote(part, safe="") for part in parts)])
-
-
 def redirect_to(*parts: str) -> RedirectResponse:
     """Redirects to a console page after a form submission."""
-    return RedirectResponse(console_link(*parts), 303)
+    return RedirectResponse(
+        "/".join([CONSOLE_PATH, *(quote(part, safe="") for part in parts)]), 303
+    )
 
 
 _SECURITY_HEADERS = {
