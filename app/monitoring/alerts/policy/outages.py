@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import get_args
 
 from tondo.app.catalog.platform_parts import (
     CATALOG,
@@ -18,7 +17,6 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.check_failures import Unknown
 from tondo.app.monitoring.alerts.policy.findings import REOPEN_WINDOWS, Alert, Finding, OutageKind
 
-OUTAGE_KINDS = get_args(OutageKind)
 _COMPONENT_ALERTS: Mapping[str, tuple[str, OutageKind, str]] = {
     "door": (FRONT_DOOR, "door", "Requests will fail until the proxy recovers. Run: tondo status"),
     "disk": (DISK, "disk", "Writes will fail if the disk fills up. Run: tondo lake maintain"),

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from datetime import datetime
 from itertools import dropwhile
 
 from tondo.app.catalog.history import CHANGE_ACTIONS, DELETE
 from tondo.app.catalog.store import Catalog
 from tondo.app.monitoring.alerts.results import ListedAlert
-from tondo.features.values.timestamps import to_epoch_micros
+from tondo.app.times import parse_time
 
 
 def former_projects(catalog: Catalog, alert: ListedAlert) -> list[str]:
@@ -21,15 +20,11 @@ def former_projects(catalog: Catalog, alert: ListedAlert) -> list[str]:
     if alert["ended"] is None and catalog.find(kind, name) is not None:
         return []
     assert alert["since"] is not None, "a recorded alert must have a start time"
-    events = catalog.events(kind, name, since=_parse_timestamp_us(alert["since"]))
+    events = catalog.events(kind, name, since=parse_time(alert["since"]))
     changes = [
         e for e in dropwhile(lambda e: e.action != DELETE, events) if e.action in CHANGE_ACTIONS
     ]
     if alert["ended"] is not None:
-        ended_at = _parse_timestamp_us(alert["ended"])
+        ended_at = parse_time(alert["ended"])
         changes[1:] = [event for event in changes[1:] if event.at < ended_at]
     return [name if kind == "Project" else event.data.get("project", "") for event in changes]
-
-
-def _parse_timestamp_us(timestamp: str) -> int:
-    return to_epoch_micros(datetime.fromisoformat(timestamp))

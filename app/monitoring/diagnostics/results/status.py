@@ -1,5 +1,6 @@
 """Results of ``tondo status``, ``tondo doctor`` and ``tondo logs``."""
 
+from dataclasses import dataclass
 from typing import Any, TypedDict
 
 
@@ -19,6 +20,20 @@ class DoctorFinding(TypedDict):
     state: str
     found: str
     hint: str
+
+
+@dataclass(frozen=True, slots=True)
+class CheckOutcome:
+    """The result of one check; ``state`` is ok, notice or broken."""
+
+    check: str
+    state: str
+    found: str
+    hint: str = ""
+
+    def data(self) -> DoctorFinding:
+        """Returns the finding as a JSON-serializable dict."""
+        return {"check": self.check, "state": self.state, "found": self.found, "hint": self.hint}
 
 
 class NextStep(TypedDict):

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from datetime import timedelta
 from pathlib import Path
-from typing import Literal, NamedTuple
 
 from tondo.app.errors import BadInput
 from tondo.app.installation.node_certificate import node_files, read_authority
 from tondo.app.installation.node_environment import LOCAL
 from tondo.app.installation.settings import TlsSettings
+from tondo.app.monitoring.diagnostics.results.status import CheckOutcome
 from tondo.serving.tls.certificates import KeyPair, read_key_pair, to_datetime
 from tondo.serving.tls.renewal import load_server_certificate
 
@@ -19,18 +19,9 @@ _NOTICE_SHARE, _MAX_NOTICE = 1 / 6, timedelta(days=60)
 _RESTART_HINT = 'Run eval "$(tondo env)" and start Ray again, on one node after the other.'
 
 
-class CertificateCheck(NamedTuple):
-    """The state of one certificate."""
-
-    check: str
-    state: Literal["ok", "notice", "broken"]
-    found: str
-    hint: str = ""
-
-
 def check_certificates(
     tls: TlsSettings, now: int, node_folder: Path = Path(LOCAL, "tls")
-) -> Iterator[CertificateCheck]:
+) -> Iterator[CheckOutcome]:
     """Reports whether this machine's certificates are usable at ``now``, and when they expire."""
     if tls.certificate_file:
         yield _check(
@@ -53,12 +44,12 @@ def check_certificates(
             )
 
 
-def _check(name: str, read: Callable[[], KeyPair], now: int, hint: str) -> CertificateCheck:
+def _check(name: str, read: Callable[[], KeyPair], now: int, hint: str) -> CheckOutcome:
     try:
         certificate = read().certificate
     except BadInput as error:
-        return CertificateCheck(name, "broken", error.what, error.hint)
+        return CheckOutcome(name, "broken", error.what, error.hint)
     start, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     if end - to_datetime(now) < min((end - start) * _NOTICE_SHARE, _MAX_NOTICE):
-        return CertificateCheck(name, "notice", f"expires soon, on {end:%Y-%m-%d %H:%M} UTC", hint)
-    return CertificateCheck(name, "ok", f"valid until {end:%Y-%m-%d %H:%M} UTC")
+        return CheckOutcome(name, "notice", f"expires soon, on {end:%Y-%m-%d %H:%M} UTC", hint)
+    return CheckOutcome(name, "ok", f"valid until {end:%Y-%m-%d %H:%M} UTC")

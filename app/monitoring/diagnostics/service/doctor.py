@@ -9,7 +9,6 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
 from shlex import quote
@@ -41,7 +40,7 @@ from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.installation.stores.offline import OfflineStores
 from tondo.app.installation.stores.online import OnlineStores
 from tondo.app.monitoring.alerts import AlertStore, coverage_gaps
-from tondo.app.monitoring.diagnostics.results.status import DoctorFinding
+from tondo.app.monitoring.diagnostics.results.status import CheckOutcome
 from tondo.app.monitoring.diagnostics.service.certificates import check_certificates
 from tondo.app.monitoring.diagnostics.service.ray_state import (
     check_ray_redis,
@@ -72,20 +71,6 @@ _REQUIRED_PACKAGES = (
     "orjson",
     "pydantic",
 )
-
-
-@dataclass(frozen=True, slots=True)
-class CheckOutcome:
-    """The result of one check; ``state`` is ok, notice or broken."""
-
-    check: str
-    state: str
-    found: str
-    hint: str = ""
-
-    def data(self) -> DoctorFinding:
-        """Returns the finding as a JSON-serializable dict."""
-        return {"check": self.check, "state": self.state, "found": self.found, "hint": self.hint}
 
 
 def run_doctor_checks(platform: Platform) -> list[CheckOutcome]:
@@ -192,8 +177,7 @@ def _ports(platform: Installation) -> Iterator[CheckOutcome]:
 
 
 def _certificates(platform: Installation) -> Iterator[CheckOutcome]:
-    for check in check_certificates(platform.settings.tls, platform.clock.now()):
-        yield CheckOutcome(*check)
+    return check_certificates(platform.settings.tls, platform.clock.now())
 
 
 def _bindings(platform: Installation) -> Iterator[CheckOutcome]:

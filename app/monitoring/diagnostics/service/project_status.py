@@ -13,7 +13,8 @@ from tondo.app.catalog.run_phases import job_id_for_run
 from tondo.app.errors import TondoError
 from tondo.app.installation.jobs.ray_jobs import unfinished_jobs
 from tondo.app.installation.stores.metadata import MetadataStores
-from tondo.app.monitoring.diagnostics.service.doctor import BROKEN, NOTICE, OK, CheckOutcome
+from tondo.app.monitoring.diagnostics.results.status import CheckOutcome
+from tondo.app.monitoring.diagnostics.service.doctor import BROKEN, NOTICE, OK
 from tondo.app.monitoring.diagnostics.service.status import DOWN, JOB_SUBJECT_PREFIX, UP, StatusRow
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
 from tondo.app.serving.deployments import AttentionItem

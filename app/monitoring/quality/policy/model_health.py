@@ -31,30 +31,20 @@ class DeploymentFacts:
     spent: float | None
 
 
-@dataclass(frozen=True, slots=True)
-class HealthFinding:
-    """The result of one model health check, with a hint for fixing a failure."""
-
-    about: str
-    is_good: bool
-    what: str
-    hint: str = ""
-
-    def data(self) -> ModelHealthFinding:
-        """Returns the finding as JSON-serializable data."""
-        return {"about": self.about, "good": self.is_good, "what": self.what, "hint": self.hint}
+def _finding(about: str, is_good: bool, what: str, hint: str) -> ModelHealthFinding:
+    return {"about": about, "good": is_good, "what": what, "hint": hint}
 
 
-def health_score(findings: Sequence[HealthFinding]) -> float:
+def health_score(findings: Sequence[ModelHealthFinding]) -> float:
     """Returns the fraction of checks that passed."""
-    return round(sum(finding.is_good for finding in findings) / len(findings), 2)
+    return round(sum(finding["good"] for finding in findings) / len(findings), 2)
 
 
 def assess_version(
     version: ModelVersion, owner: str, gate_failure: str, is_rebuildable: bool, now: int
-) -> Iterator[HealthFinding]:
+) -> Iterator[ModelHealthFinding]:
     """Yields a model version's health findings. ``gate_failure`` describes any failed gate."""
-    yield HealthFinding(
+    yield _finding(
         "owner", bool(owner), owner or "no owner is set", "Set an owner for the model's project."
     )
     metric_value, metric_name = version.primary, version.primary_metric
@@ -63,11 +53,11 @@ def assess_version(
         if metric_value is None
         else f"{metric_name} {metric_value:.4g} on test rows"
     )
-    yield HealthFinding(
+    yield _finding(
         "evaluation", metric_value is not None, text, "Retrain the model with a test period."
     )
     gate_summary = gate_failure or "all training gates passed"
-    yield HealthFinding(
+    yield _finding(
         "gates", not gate_failure, gate_summary, "Train a version that passes the gates."
     )
     if not version.lineage.origin:
@@ -78,7 +68,7 @@ def assess_version(
         is_reproducible = has_code and is_rebuildable
         code = f"commit {lineage.commit[:12]}" if is_clean else "the applied code"
         summary = f"{code} and the training set are available"
-        yield HealthFinding(
+        yield _finding(
             "origin",
             is_reproducible,
             summary if is_reproducible else problem,
@@ -87,12 +77,12 @@ def assess_version(
     if version.expires_at is not None:
         is_valid = version.expires_at > now
         text = "the version has not expired" if is_valid else "the version has expired"
-        yield HealthFinding("expiry", is_valid, text, "Train a new version.")
+        yield _finding("expiry", is_valid, text, "Train a new version.")
 
 
 def assess_deployment(
     facts: DeploymentFacts, family: str, service: str, now: int
-) -> Iterator[HealthFinding]:
+) -> Iterator[ModelHealthFinding]:
     """Yields the findings for a model's deployment."""
     phases = facts.monitors
     problems = ", ".join(
@@ -102,11 +92,9 @@ def assess_deployment(
         f"Monitor/{n} was not checked" for n, p in phases.items() if p != "Steady"
     )
     if not phases:
-        yield HealthFinding(
-            "drift", False, "no monitor is configured", f"Add a Monitor for {family}."
-        )
+        yield _finding("drift", False, "no monitor is configured", f"Add a Monitor for {family}.")
     else:
-        yield HealthFinding(
+        yield _finding(
             "drift",
             not (problems or unchecked_monitors),
             problems or unchecked_monitors or "no drift",
@@ -115,7 +103,7 @@ def assess_deployment(
     checked_at, mismatches = facts.checked or (0, 0)
     is_recent = checked_at >= now - _MAX_CHECK_AGE
     text = f"{mismatches} served features differed" if mismatches else "served features are correct"
-    yield HealthFinding(
+    yield _finding(
         "features",
         is_recent and not mismatches,
         text if is_recent else "served features have not been checked in the last 30 days",
@@ -124,7 +112,7 @@ def assess_deployment(
     if facts.spent is not None:
         budget_left = max(1 - facts.spent, 0.0)
         text = f"{budget_left:.0%} of the error budget is left"
-        yield HealthFinding("promise", budget_left > 0, text, "Run tondo slo.")
+        yield _finding("promise", budget_left > 0, text, "Run tondo slo.")
     if facts.tier in ROLLOUT_FREEZE_TIERS:
         safeguards = {"rollout": facts.has_rollout, "fallback": facts.has_fallback}
         missing_safeguards = " and no ".join(
@@ -135,7 +123,7 @@ def assess_deployment(
             if missing_safeguards
             else "rollout and fallback are configured"
         )
-        yield HealthFinding(
+        yield _finding(
             "safeguards",
             not missing_safeguards,
             text,

@@ -51,6 +51,7 @@ from tondo.features.derived.side_tables import locate_plan
 from tondo.features.durations import duration
 from tondo.features.errors import DamagedData
 from tondo.features.offline.shuffle.row_sample import RowSample
+from tondo.features.reading.limits import list_some
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.errors import Forbidden
@@ -81,8 +82,6 @@ from tondo.training.package.map_inputs import (
 )
 from tondo.training.package.scoring import score_table
 
-_MAX_LISTED_NAMES = 10
-"""The maximum number of drifted columns, and of segments per column, listed in a summary."""
 DriftWindow = tuple[int, int]
 """A half-open interval [start, end) in UTC µs."""
 
@@ -146,7 +145,7 @@ class DriftResult:
             drift for drift in self.report.features if drift.novelty and not drift.segment
         )
         if reasons := [f"{drift.feature} has {drift.novelty}" for drift in novel_features]:
-            text += f"; {_join_names(reasons)}"
+            text += f"; {list_some(reasons)}"
         if skipped_count := len(self.report.skipped):
             text += f"; {skipped_count} more columns or segments had too few rows to compare"
         return text
@@ -156,7 +155,7 @@ class DriftResult:
         segments: dict[str, list[str]] = {}
         for feature in self.report.drifted:
             segments.setdefault(feature.feature, []).append(feature.segment)
-        return _join_names(
+        return list_some(
             [column + self._format_segments(names) for column, names in segments.items()]
         )
 
@@ -166,7 +165,7 @@ class DriftResult:
             return ""
         if self.is_by_key:  # omit the keys: they cannot be erased from delivered alerts
             labels = [f"{len(labels)} distinct values of {labels[0].partition('=')[0]}"]
-        return f" ({'overall and ' if '' in segments else ''}for {_join_names(labels)})"
+        return f" ({'overall and ' if '' in segments else ''}for {list_some(labels)})"
 
     def data(self) -> DriftCheck:
         """Returns the result as JSON-serializable data, most drifted columns first."""
@@ -189,11 +188,6 @@ class DriftResult:
             "freshness": [source.data() for source in self.freshness],
             "columns": [_to_column_drift(feature) for feature in self.report.features],
         }
-
-
-def _join_names(names: Sequence[str]) -> str:
-    suffix = f" and {len(names) - _MAX_LISTED_NAMES} more" if len(names) > _MAX_LISTED_NAMES else ""
-    return ", ".join(names[:_MAX_LISTED_NAMES]) + suffix
 
 
 def check_drift(
@@ -266,16 +260,16 @@ def check_drift(
                     string_columns, baseline.rows, sample.rows, _drift_policy(spec)
                 )
             )
-            omissions += _describe_sample(_join_names(string_columns), baseline, "training")
+            omissions += _describe_sample(list_some(string_columns), baseline, "training")
             if not sampled_from:  # the other columns may have been counted in full
-                omissions += _describe_sample(_join_names(string_columns), sample, "logged")
+                omissions += _describe_sample(list_some(string_columns), sample, "logged")
         except NotFound as error:
-            omissions.append(f"{_join_names(string_columns)} could not be compared: {error.what}")
+            omissions.append(f"{list_some(string_columns)} could not be compared: {error.what}")
     if calendar_features and rows:
-        omissions.append(f"the time range is too short to compare {_join_names(calendar_features)}")
+        omissions.append(f"the time range is too short to compare {list_some(calendar_features)}")
     if uncovered and rows:
         omissions.append(
-            f"{_join_names(uncovered)} could not be compared: a recommender's candidates are known "
+            f"{list_some(uncovered)} could not be compared: a recommender's candidates are known "
             "only from the replicas' counts of its plain inputs (rows: served)"
         )
     if report.score_failure:

@@ -48,8 +48,8 @@ def model_health(platform: MetadataStores, family: str = "") -> list[ModelHealth
             findings = list(assess_version(version, owner, gate_failure, is_rebuildable, now))
             if facts := facts_by_family.get(name):
                 findings += assess_deployment(facts, name, version.service, now)
-            data = [finding.data() for finding in findings]
-            rows.append({"model": version.name, "health": health_score(findings), "findings": data})
+            score = health_score(findings)
+            rows.append({"model": version.name, "health": score, "findings": findings})
     return sorted(rows, key=lambda row: (row["health"], row["model"]))
 
 

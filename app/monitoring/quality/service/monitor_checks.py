@@ -52,15 +52,7 @@ def check_monitor(
         decisions = evaluate_rules(platform, result)
     except Exception as error:
         if acts:  # otherwise the failure would appear only in the job's log
-            failures = int(old_detail.get("failures") or 0) + 1
-            with control(platform, _COMMAND) as control_service:
-                record_failure(
-                    control_service,
-                    name,
-                    to_inconclusive_check(error).why,
-                    platform.clock.now(),
-                    failures,
-                )
+            record_failure(platform, name, to_inconclusive_check(error).why, old_detail)
         raise
     rules: dict[str, DriftRuleDecision] = {
         rule: {"decision": type(decision).__name__, "why": decision.why}
@@ -103,11 +95,7 @@ def _apply_decisions(
         reason = to_inconclusive_check(error).why
         record_result("", f"{result.text}; retraining failed: {reason}")
         if is_transient(error):  # so that the check is repeated soon, not after its interval
-            failures = int(old_detail.get("failures") or 0) + 1
-            with control(platform, _COMMAND) as control_service:
-                record_failure(
-                    control_service, result.monitor, reason, platform.clock.now(), failures
-                )
+            record_failure(platform, result.monitor, reason, old_detail)
         raise
     if run_id:
         record_result(run_id, alert)
@@ -194,14 +182,16 @@ def record_drift_result(
 
 
 def record_failure(
-    control_service: Control, monitor: str, reason: str, now: int, failures: int = 1
+    platform: Platform, monitor: str, reason: str, old_detail: Mapping[str, Any]
 ) -> None:
     """Records a failed check and the consecutive failure count. Any alert stays open."""
-    detail = {"at": now, "problem": reason, "failures": failures}
+    failures = int(old_detail.get("failures") or 0) + 1
+    detail = {"at": platform.clock.now(), "problem": reason, "failures": failures}
     status = Status(0, UNKNOWN, (StatusCondition(DRIFTED, False, UNKNOWN, reason),), detail)
-    control_service.ask(
-        "record_check", {"name": monitor, "status": serialize_status(status), "rules": None}
-    )
+    with control(platform, _COMMAND) as control_service:
+        control_service.ask(
+            "record_check", {"name": monitor, "status": serialize_status(status), "rules": None}
+        )
 
 
 def _monitor_phase(result: DriftResult) -> str:

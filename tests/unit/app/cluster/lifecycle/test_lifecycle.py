@@ -51,7 +51,8 @@ from tondo.app.installation.cluster import (
 from tondo.app.installation.compose import Platform, open_platform, platform_at
 from tondo.app.installation.home import Home
 from tondo.app.installation.variables import CLUSTER_VARIABLE
-from tondo.app.monitoring.diagnostics.service.doctor import CheckOutcome, run_doctor_checks
+from tondo.app.monitoring.diagnostics.results.status import CheckOutcome
+from tondo.app.monitoring.diagnostics.service.doctor import run_doctor_checks
 from tondo.app.monitoring.diagnostics.service.status import (
     ClusterSnapshot,
     _actor_rows,

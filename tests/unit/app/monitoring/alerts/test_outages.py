@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, get_args
 
 import pytest
 
@@ -18,9 +18,8 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import MIN_FREE_BYTES
 from tondo.app.installation.pending_erasures import check_not_paused
 from tondo.app.installation.settings import load_settings
-from tondo.app.monitoring.alerts.policy.findings import NO_RESULT_YET, Alert
+from tondo.app.monitoring.alerts.policy.findings import NO_RESULT_YET, Alert, OutageKind
 from tondo.app.monitoring.alerts.policy.outages import (
-    OUTAGE_KINDS,
     ComponentProblems,
     component_findings,
     stream_findings,
@@ -87,12 +86,12 @@ def test_looking_for_outages_ends_no_other_alert(tmp_path: Path) -> None:
     drift = Alert("Monitor/watch", "drift", "3 of 8 columns drifted")
     book.note([drift], 0, deliver=False)
     (outage,) = outage_alerts(ComponentProblems(store="away"), SOURCES)
-    book.note([outage], 1, deliver=False, kinds=OUTAGE_KINDS)
+    book.note([outage], 1, deliver=False, kinds=get_args(OutageKind))
     book.note([drift], 2, deliver=False)
     assert {alert.kind: alert.ended for alert in book.read(3)[0]} == {"drift": None, "store": None}
-    book.note([], 4, deliver=False, kinds=OUTAGE_KINDS)
+    book.note([], 4, deliver=False, kinds=get_args(OutageKind))
     assert {alert.kind: alert.ended for alert in book.read(5)[0]} == {"drift": None, "store": 4}
-    book.note([outage], MINUTE, deliver=False, kinds=OUTAGE_KINDS)
+    book.note([outage], MINUTE, deliver=False, kinds=get_args(OutageKind))
     assert len(book.read(MINUTE)[0]) == 2, "it flickers"
 
 

@@ -290,8 +290,7 @@ def test_a_monitor_acts_and_remembers(platform: Platform, stormy: DriftResult) -
         ("Acted", "Monitor/watch: 5"),
     ]
     assert (status.phase, status.detail["run"], status.detail["rows"]) == ("Drifted", run, 600)
-    with control(platform, "test") as commands:
-        record_failure(commands, "watch", "its champion is gone", NOW + 1)
+    record_failure(platform, "watch", "its champion is gone", {})
     with platform.catalog() as catalog:
         status = catalog.get("Monitor", "watch").status
     assert (status.phase, status.conditions[0].message) == ("Unknown", "its champion is gone")

@@ -39,9 +39,9 @@ USED = DeploymentFacts(2, True, True, {"m": "Steady"}, (NOW - DAY, 0), 0.25)
 def lacks(**changes: Any) -> set[str]:
     """What is not good about the good version with changes."""
     return {
-        f.about
+        f["about"]
         for f in assess_version(replace(GOOD, **changes), "eta", "", True, NOW)
-        if not f.is_good
+        if not f["good"]
     }
 
 
@@ -54,7 +54,7 @@ def test_each_finding_has_its_evidence() -> None:
     assert lacks(expires_at=NOW) == {"expiry"}
     assert lacks(lineage=Lineage(origin={"installation": "x"})) == set()
     found = list(assess_version(GOOD, "", "worse than version 3", False, NOW))
-    assert [each.about for each in found if not each.is_good] == ["owner", "gates", "origin"]
+    assert [each["about"] for each in found if not each["good"]] == ["owner", "gates", "origin"]
     assert health_score(found) == 0.25
 
 
@@ -77,7 +77,7 @@ def test_each_finding_has_its_evidence() -> None:
 def test_what_a_deployment_lacks(changes: dict[str, Any], lacking: set[str]) -> None:
     """Drift, wrong features, a spent budget, or no safeguard for an important model."""
     found = assess_deployment(replace(USED, **changes), "f", "s", NOW)
-    assert {each.about for each in found if not each.is_good} == lacking
+    assert {each["about"] for each in found if not each["good"]} == lacking
 
 
 @pytest.fixture
