@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from decimal import Decimal
 
@@ -63,6 +63,7 @@ def judge(
     rows: int,
     reproduced: int,
     unexplained: int,
+    other_checks: Iterable[ReplayCheck] = (),
 ) -> ReplayVerdict:
     """Checks the reproduction of ``rows`` logged predictions, and the comparison if there is one.
 
@@ -75,6 +76,7 @@ def judge(
         checks.append(
             _check("compared", False, "Limits need a candidate: use --version or --with.")
         )
+    checks += other_checks
     passed = all(check["passed"] for check in checks)
     return {"passed": passed, "exit_code": 0 if passed else 1, "checks": checks}
 

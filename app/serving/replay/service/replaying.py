@@ -14,8 +14,6 @@ from tondo.app.serving.replay.results import (
     ReplayCandidate,
     ReplayCheck,
     ReplayReport,
-    ReplayReproduction,
-    ReplayVerdict,
 )
 from tondo.app.serving.replay.service.candidate import Candidate
 from tondo.app.serving.replay.service.candidate_features import CandidateFeatures
@@ -31,7 +29,6 @@ from tondo.app.terminal.text import format_count
 from tondo.app.times import format_time
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.comparison.batch import ComparisonSettings
-from tondo.training.comparison.results import ReplayComparison
 
 CandidateFactory = Callable[[Path], Candidate | None]
 """Loads or trains the candidate, given a folder that lasts as long as the replay."""
@@ -106,26 +103,15 @@ def run_replay(
         "candidate": _describe(candidate, features) if candidate else None,
         "comparison": comparison,
         "notes": [*(candidate.notes if candidate else ()), *notes, *traffic.notes()],
-        "verdict": _judge(reproduction, comparison, options.limits, checks),
+        "verdict": judge(
+            comparison,
+            options.limits,
+            rows=reproduction["rows"],
+            reproduced=reproduction["reproduced"],
+            unexplained=reproduction["unexplained"],
+            other_checks=checks,
+        ),
     }
-
-
-def _judge(
-    reproduction: ReplayReproduction,
-    comparison: ReplayComparison | None,
-    limits: Limits,
-    other_checks: Sequence[ReplayCheck],
-) -> ReplayVerdict:
-    verdict = judge(
-        comparison,
-        limits,
-        rows=reproduction["rows"],
-        reproduced=reproduction["reproduced"],
-        unexplained=reproduction["unexplained"],
-    )
-    checks = [*verdict["checks"], *other_checks]
-    passed = all(check["passed"] for check in checks)
-    return {"passed": passed, "exit_code": 0 if passed else 1, "checks": checks}
 
 
 def _candidate_failures(
