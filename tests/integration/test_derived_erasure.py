@@ -14,6 +14,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from tests.conftest import Tondo
+from tests.support.app import direct_erasure
 from tests.support.app.control_bench import Hand
 from tests.support.app.derived_shop import (
     DEFINITIONS,
@@ -32,7 +33,6 @@ from tondo.app.client.local import local_store
 from tondo.app.data.derived.service.table_run import TableRun, derive_table
 from tondo.app.data.features.service import lake as lake_service
 from tondo.app.errors import Conflict
-from tondo.app.governance.erasure.service import job
 from tondo.app.installation.compose import open_platform
 from tondo.features.durations import DAY, SECOND
 from tondo.features.offline.lake import TableSpec
@@ -67,8 +67,8 @@ def files_with_key(folder: Path) -> list[Path]:
 def erase_with_progress(shop: DerivedShop, on_step: Any) -> Any:
     """Erases the key, calling ``on_step`` with the name of each step."""
     library = shop.platform.library()
-    subject = job.parse_subject(library, "customer", {"customer_id": KEY})
-    return job.erase(shop.platform, library, subject, lambda step, *_: on_step(step))
+    subject = direct_erasure.parse_subject(library, "customer", {"customer_id": KEY})
+    return direct_erasure.erase(shop.platform, library, subject, lambda step, *_: on_step(step))
 
 
 @pytest.fixture

@@ -14,6 +14,7 @@ from redis import Redis as Client
 
 from tests.servers.cassandra import CassandraNode
 from tests.servers.redis import RedisServer, redis_server
+from tests.support.app.direct_erasure import erase, parse_subject
 from tests.support.app.online_jobs import LIBRARY, NOON, VIEW, nothing, plan
 from tests.support.features.online_commands import installation
 from tests.support.features.online_promises import FIRST
@@ -24,7 +25,6 @@ from tondo.actors.online.feature_cache import CachePool, start_feature_cache
 from tondo.app.cluster.lifecycle.service.actor_factories import build_cache
 from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.data.features.service.online import materialize
-from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.installation.actor_names import cache_actor_names
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.diagnostics.service.doctor import run_doctor_checks

@@ -14,11 +14,11 @@ import pytest
 import torch
 import transformers
 
+from tests.support.app import direct_erasure
 from tests.support.app.language_desk import FAMILY, LanguageDesk, tickets
 from tests.support.findings.texts import finding_texts
 from tests.support.tiny_models import save_tiny_model
 from tondo.app.errors import BadInput, DefinitionError, TondoError
-from tondo.app.governance.erasure.service import job as erasure
 from tondo.genai_gateway.prompts.template import read_template
 from tondo.training.language import network
 from tondo.training.language.package import read_adapter_manifest
@@ -168,8 +168,8 @@ def test_an_erasure_removes_the_answers_that_name_the_entity(desk):
     mention, *others = (row for row in rows if row["customer_id"] != key)
     mention["__answer"] = f"Ask {key}."
     pq.write_table(pa.Table.from_pylist(rows, pq.read_schema(path)), path)
-    subject = erasure.parse_subject(library, "customer", {"customer_id": key})
-    assert erasure.erase(desk.platform, library, subject, lambda *_: None)["complete"]
+    subject = direct_erasure.parse_subject(library, "customer", {"customer_id": key})
+    assert direct_erasure.erase(desk.platform, library, subject, lambda *_: None)["complete"]
     assert pq.read_table(path).to_pylist() == others != []
 
 

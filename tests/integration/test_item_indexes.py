@@ -12,11 +12,11 @@ import pytest
 
 from tests.support.app import bookshop
 from tests.support.app.bookshop import BY_TOWERS, FAMILY, Bookshop, day, tables
+from tests.support.app.direct_erasure import erase, parse_subject
 from tests.support.app.edge_shop import SteppedFollower, control_api
 from tondo.app.catalog.deployment_status import VersionCandidate
 from tondo.app.data.features.service.indexes import index_definition, stored_indexes
 from tondo.app.errors import BadInput, DamagedData
-from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.serving.deployments.service.validation import PackageValidator
 from tondo.app.serving.edge.service.model_file import ModelFile
 from tondo.features.testing import ManualClock

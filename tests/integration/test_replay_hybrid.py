@@ -4,12 +4,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
 
+from tests.support.app.direct_erasure import erase
 from tests.support.app.replay_shop import FAMILY, ReplayShop, orders
 from tests.support.features.changing_tables import ChangingDelta
 from tests.support.findings.texts import finding_texts
 from tondo import features as f
 from tondo.app.errors import BadInput, TondoError
-from tondo.app.governance.erasure.service.job import erase
 from tondo.app.monitoring.quality.service.served_check import get_prediction_record
 from tondo.features.definitions.subject import Subject
 from tondo.features.durations import DAY

@@ -9,11 +9,11 @@ from typing import Any
 import pyarrow as pa
 import pytest
 
+from tests.support.app.direct_erasure import erase
 from tests.support.app.replay_shop import FAMILY, FILES, ReplayShop, orders
 from tondo.app.access.roles import Identity, Role
 from tondo.app.client.transport import as_documents
 from tondo.app.errors import NotFound
-from tondo.app.governance.erasure.service.job import erase
 from tondo.app.projects.apply.service.sending import pack_project
 from tondo.app.serving.replay import operations
 from tondo.app.serving.replay.service.model_summary import summarize_models

@@ -15,6 +15,7 @@ import pytest
 from tests.servers.cassandra import CassandraNode
 from tests.servers.fault_proxy import FAULTS, FaultProxy, fault_proxy
 from tests.servers.redis import RedisServer, redis_server
+from tests.support.app.direct_erasure import erase, parse_subject
 from tests.support.app.online_jobs import PAIR, SOURCE, VIEW, nothing
 from tests.support.features.online_commands import installation
 from tests.support.features.online_redis import wait_for
@@ -24,7 +25,6 @@ from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.control.plan import plan as plan_of
 from tondo.app.data.features.service.online import materialize
 from tondo.app.data.features.service.outage_snapshots import is_snapshot_due, take_snapshots
-from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import Platform
 from tondo.features import FeatureService
 from tondo.features.definitions.library import Library, resolve

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import tondo.features as f
+from tests.support.app.direct_erasure import erase, parse_subject
 from tests.support.app.online_jobs import PAIR, SOURCE, VIEW, nothing
 from tests.support.features.function_streams import Switch
 from tests.support.features.online_commands import installation
@@ -18,7 +19,6 @@ from tondo import open as open_store
 from tondo.app.catalog.resources import make, resource_from_definition
 from tondo.app.control.plan import plan
 from tondo.app.data.features.service.outage_snapshots import take_snapshots
-from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import open_platform
 from tondo.app.monitoring.alerts.service.data_alerts import skew_alerts
 from tondo.app.monitoring.quality.service.served_check import check_consistency

@@ -11,6 +11,7 @@ from typing import Any
 import pyarrow as pa
 import pytest
 
+from tests.support.app.direct_erasure import erase, parse_subject
 from tests.support.app.erasure_world import (
     BY_SHOP,
     DEFINITIONS,
@@ -25,7 +26,6 @@ from tests.support.app.erasure_world import (
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.cli import run
-from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.offline.training_set import build_training_set

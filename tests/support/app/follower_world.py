@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import orjson
 
+from tests.support.app import direct_erasure
 from tests.support.app.edge_shop import (
     SteppedFollower,
     control_api,
 )
 from tests.support.app.replay_shop import FAMILY, orders
-from tondo.app.governance.erasure.service import job
 from tondo.features.durations import DAY
 
 LOG = "lake.predictions_shop_returns"
@@ -52,7 +52,9 @@ class World:
 
     def subject(self, customer):
         library = self.shop.platform.library()
-        return library, job.parse_subject(library, "customer", {"customer_id": str(customer)})
+        return library, direct_erasure.parse_subject(
+            library, "customer", {"customer_id": str(customer)}
+        )
 
     def erase(self, customer):
-        return job.erase(self.shop.platform, *self.subject(customer), lambda *_: None)
+        return direct_erasure.erase(self.shop.platform, *self.subject(customer), lambda *_: None)

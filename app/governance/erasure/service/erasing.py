@@ -64,8 +64,10 @@ def erase(
     exclude: Collection[str] = (),
     project_dir: Path | None = None,
 ) -> ErasureResult:
-    """Erases entities and waits for the proof. See ``job.erase`` for the options.
+    """Erases entities and waits for the proof.
 
+    Raises Conflict without changing anything if several projects are affected and
+    ``across_projects`` is False. See ``compute_scope`` for ``include`` and ``exclude``.
     ``project_dir`` is the folder that ``library`` came from, unless it is the applied one.
     """
     with audit_failures(platform, subject.entity.name):

@@ -24,7 +24,6 @@ from tondo.app.governance.erasure.results import (
     UnfinishedErasure,
 )
 from tondo.app.governance.erasure.service import locations, stale_views
-from tondo.app.governance.erasure.service.audit import audit_failures
 from tondo.app.governance.erasure.service.computed_keys import rows_with_computed_key
 from tondo.app.governance.erasure.service.derived_tables import DerivedTableEraser
 from tondo.app.governance.erasure.service.excluded_paths import unrelated_paths
@@ -40,7 +39,7 @@ from tondo.app.governance.erasure.service.notices import notify_projects
 from tondo.app.governance.erasure.service.packages import packages_with_key
 from tondo.app.governance.erasure.service.proof import key_hash, latest_proof, write_proof
 from tondo.app.governance.erasure.service.remembering import remember_keys
-from tondo.app.governance.erasure.service.scope import ErasureScope, compute_scope
+from tondo.app.governance.erasure.service.scope import ErasureScope
 from tondo.app.governance.erasure.service.search import (
     MIN_PATTERN_BYTES,
     KeyPatterns,
@@ -53,13 +52,11 @@ from tondo.app.governance.erasure.service.survey import Survey, longer_keys, sur
 from tondo.app.governance.erasure.service.uploaded_projects import uploaded_files_with_key
 from tondo.app.installation.audit_log.entries import FAILED
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.gateway_audit import collect_gateway_audit
 from tondo.app.installation.handover_marker import refuse_during_handover
 from tondo.app.installation.home import Home
 from tondo.app.models.runs import is_run_active
-from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Entity
 from tondo.features.definitions.subject import Subject
 from tondo.features.system.clock import Clock
@@ -83,11 +80,6 @@ _UPLOAD_HINT = (
 )
 
 
-def parse_subject(library: Library, name: str, key: Mapping[str, str]) -> Subject:
-    """Parses the key of the entity with this name. Raises NotFound if there is none."""
-    return parse_key(library.entity(name), key)
-
-
 def parse_key(entity: Entity, key: Mapping[str, str]) -> Subject:
     """Parses key strings. Raises BadInput if a column is missing, unknown or of the wrong type."""
     name = entity.name
@@ -102,30 +94,6 @@ def parse_key(entity: Entity, key: Mapping[str, str]) -> Subject:
         parse_typed_value(n, key[n], t) for n, t in zip(entity.keys, entity.types, strict=True)
     ]
     return Subject.from_key(entity, values)
-
-
-def erase(
-    platform: Platform,
-    library: Library,
-    subject: Subject,
-    on_progress: ProgressCallback,
-    *,
-    across_projects: bool = False,
-    include: Collection[str] = (),
-    exclude: Collection[str] = (),
-) -> ErasureResult:
-    """Erases all data about an entity from a stopped platform and returns the proof.
-
-    Raises Conflict without changing anything if several projects are affected and
-    ``across_projects`` is False. See ``compute_scope`` for ``include`` and ``exclude``.
-    """
-    with audit_failures(platform, subject.entity.name):
-        scope = compute_scope(platform, library, subject, include, exclude)
-        scope.check(across_projects)
-        start_erasure(scope)
-        proof = clean(scope, on_progress)
-        finish_erasure(scope, proof)
-    return proof
 
 
 def start_erasure(scope: ErasureScope) -> None:

@@ -10,11 +10,11 @@ import yaml
 
 import tondo as python_api
 import tondo.features as f
+from tests.support.app.direct_erasure import erase, parse_subject
 from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.control.warnings.topics import topic_warnings
 from tondo.app.data.discovery.service.lineage import lineage_edges
 from tondo.app.data.discovery.service.rows import feature_listing_rows
-from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import open_platform
 from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.mistakes.features import definition_warnings

@@ -7,13 +7,13 @@ import pyarrow.parquet as pq
 import pytest
 
 import tondo.features as f
+from tests.support.app.direct_erasure import erase, parse_subject
 from tests.support.findings.texts import finding_texts
 from tondo import open as open_store
 from tondo.app.catalog.definitions import service_view_names
 from tondo.app.data.features.service.online import read_online_features
 from tondo.app.data.features.service.served_log import load_version_plan
 from tondo.app.errors import BadInput
-from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import open_platform
 from tondo.app.serving.deployments.service.examples import optional_field_remarks
 

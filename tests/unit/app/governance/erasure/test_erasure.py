@@ -21,6 +21,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from tests.conftest import ROOT, Tondo
+from tests.support.app.direct_erasure import erase, parse_subject
 from tests.support.app.erasure_fixtures import ERASE, Before, defined, of_others
 from tests.support.app.erasure_fixtures import before as before
 from tests.support.app.erasure_fixtures import platform as platform
@@ -38,7 +39,6 @@ from tondo.app.cluster.backup.service.copying import files_to_back_up, list_back
 from tondo.app.cluster.backup.service.rewriting import erase_in_backups
 from tondo.app.errors import Conflict
 from tondo.app.governance.erasure.service.found_rows import SubjectEvents
-from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.governance.erasure.service.locations import erase_from_checkpoint
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.times import format_time

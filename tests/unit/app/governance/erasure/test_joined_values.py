@@ -3,8 +3,8 @@
 import pytest
 
 import tondo
+from tests.support.app.direct_erasure import erase, parse_subject
 from tondo.app.governance.erasure.service import locations
-from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import open_platform
 
 DEFINITIONS = """

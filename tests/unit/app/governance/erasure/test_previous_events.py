@@ -6,9 +6,9 @@ import orjson
 import pytest
 
 import tondo
+from tests.support.app.direct_erasure import erase, parse_subject
 from tondo.app.data.streams.service.event_intake import EventIntake
 from tondo.app.data.streams.service.processors import open_processor
-from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import open_platform
 
 DEFINITIONS = """

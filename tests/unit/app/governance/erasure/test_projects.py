@@ -14,6 +14,7 @@ import pyarrow as pa
 import pytest
 
 from tests.conftest import ROOT, Tondo
+from tests.support.app.direct_erasure import erase, parse_subject
 from tests.support.app.erasure_teams import (
     SCHEMA,
     Team,
@@ -31,7 +32,6 @@ from tondo.app.catalog.resources import make
 from tondo.app.errors import Conflict
 from tondo.app.governance.erasure import routes as erasure_routes
 from tondo.app.governance.erasure.routes import erasures
-from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.monitoring.alerts.service.alert_store import AlertStore
 from tondo.features import Entity, FeatureService

@@ -11,10 +11,10 @@ import pyarrow.parquet as pq
 import pytest
 
 import tondo
+from tests.support.app.direct_erasure import erase, parse_subject
 from tests.support.app.erasure_world import held
 from tests.support.app.labeled_shop import day
 from tondo.app.data.features.service.statistics import load_statistics
-from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.monitoring.quality.service.history import load_monitor_history
 from tondo.app.monitoring.quality.service.monitor_checks import check_monitor
 

@@ -11,11 +11,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import tondo
+from tests.support.app.direct_erasure import parse_subject
 from tests.support.features.memory_topic import AT, MemoryReader, Topic
 from tondo.app.data.streams.service import feeds
 from tondo.app.data.streams.service.processors import open_local_processors
 from tondo.app.governance.erasure.service.erasing import erase
-from tondo.app.governance.erasure.service.job import parse_subject
 from tondo.app.governance.erasure.service.raw_messages import match_dead_letters
 from tondo.app.installation.compose import platform_at
 from tondo.features import Entity

@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 import tondo as python_api
 import tondo.features as f
 from tests.support.app import explaining
+from tests.support.app.direct_erasure import erase, parse_subject
 from tests.support.training.learnable_flights import START, flights_model
 from tests.unit.conftest import create_table, times
 from tondo.app.data.features.service.online import materialize
-from tondo.app.governance.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.monitoring.quality.service.drift import check_drift
