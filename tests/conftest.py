@@ -59,10 +59,6 @@ settings.register_profile(
     database=DirectoryBasedExampleDatabase(ROOT / ".hypothesis" / "examples"),
     print_blob=True,
 )
-# The HTTP library of Hugging Face's client fails with timeouts above 24 days, as mirrors set them.
-if int(os.environ.get("HF_HUB_ETAG_TIMEOUT", 0)) > 86_400:
-    os.environ["HF_HUB_ETAG_TIMEOUT"] = "86400"
-
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "quick"))
 if settings.default.derandomize:
     # Hypothesis also tries constants of the modules that are loaded. These depend on which tests

@@ -7,7 +7,6 @@ import sqlite3
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.store import Catalog
@@ -28,9 +27,6 @@ from tondo.features.offline.tables.lake_location import previous_locations
 from tondo.features.system.ray_internals import refresh_auth_mode
 from tondo.features.system.settings_types import EMBEDDED
 from tondo.serving.models.desired import load_state, save_state
-
-if TYPE_CHECKING:
-    pass
 
 
 class Platform(MetadataAndLake, OnlineStores):

@@ -15,7 +15,11 @@ def installed() -> Path:
     """Returns the ``dbt`` program, and fetches it if it is missing."""
     version = hashlib.sha256((maven.ROOT / _LOCK).read_bytes()).hexdigest()[:8]
     folder = maven.place("dbt", version).absolute()
-    return install_environment("dbt", folder, f"--only-binary :all: -r {_LOCK}") / "bin" / "dbt"
+    return (
+        install_environment("dbt", folder, f"--no-deps --only-binary :all: -r {_LOCK}")
+        / "bin"
+        / "dbt"
+    )
 
 
 if __name__ == "__main__":

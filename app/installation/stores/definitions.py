@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.kept_views import frozen_reason, superseded_views, was_applied
 from tondo.app.catalog.resources import DEFINITIONS
@@ -15,9 +13,6 @@ from tondo.app.catalog.view_versions import (
 from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.installation.stores.offline import OfflineStores
 from tondo.features.definitions.library import Library
-
-if TYPE_CHECKING:
-    pass
 
 
 class MetadataAndLake(MetadataStores, OfflineStores):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from tondo.app.errors import BadInput
 from tondo.app.installation.stores.definitions import MetadataAndLake
@@ -23,9 +22,6 @@ from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
 from tondo.training.scoring.metrics import Outcomes, measure
 from tondo.training.scoring.paired import row_times, with_entities
-
-if TYPE_CHECKING:
-    pass
 
 
 def measure_difference(
