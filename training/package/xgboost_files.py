@@ -57,9 +57,12 @@ def stored_categories(
     """
     categories: dict[int, list[Any]] = {}
     for index, encoding in enumerate(tree_section(learner).get("cats", {}).get("enc", ())):
-        values = np.asarray(encoding["values"], np.int64)
-        if len(encoding.get("offsets", ())) > 1:
-            content, offsets = values.astype(np.uint8).tobytes(), [*map(int, encoding["offsets"])]
+        values = np.asarray(encoding.get("utf8_bytes", encoding.get("values")), np.int64)
+        content = values.astype(np.uint8).tobytes()
+        offsets = [*map(int, encoding.get("offsets", ()))]
+        if len(offsets) > 1 and "utf8_bytes" in encoding:
+            categories[index] = [content[start:end].decode() for start, end in pairwise(offsets)]
+        elif len(offsets) > 1:
             category_names = _decode_category_names(content, offsets, partial(get_values, index))
             if category_names is None:
                 name = (learner.get("feature_names") or {index: index})[index]

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import os
 import time
+from itertools import accumulate
 from pathlib import Path
 from typing import Any
 
@@ -246,7 +248,14 @@ def test_category_names_that_xgboost_cut_off_are_not_guessed(tmp_path: Path) -> 
     towns = pd.Categorical(OWN["town"], [*LEVELS["town"], "Växjö"])
     model = xgboost.XGBClassifier(**TREES, enable_categorical=True)
     model.fit(pd.DataFrame({"town": towns}), LATE)
-    assert "truncated the category names" in refusal(case_of(model, tmp_path / "m.json", ["town"]))
+    case = case_of(model, file := tmp_path / "m.json", ["town"])
+    # XGBoost 3.2 counted characters, and stored only that many bytes.
+    data, names = json.loads(file.read_text()), [*towns.categories]
+    offsets = [0, *accumulate(map(len, names))]
+    encoding = {"offsets": offsets, "values": [*"".join(names).encode()[: offsets[-1]]]}
+    data["learner"]["gradient_booster"]["model"]["cats"]["enc"] = [encoding]
+    file.write_text(json.dumps(data))
+    assert "truncated the category names" in refusal(case)
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,6 @@ _BOOSTERS = (
 @cache
 def register_boosters() -> None:
     """Registers ONNX converters for XGBoost and LightGBM, if they are installed."""
-    _patch_histogram_converter()
     if is_module_missing("onnxmltools"):
         return
     from skl2onnx import update_registered_converter
@@ -46,19 +45,6 @@ def register_boosters() -> None:
             calculate_linear_regressor_output_shapes,
             convert,
         )
-
-
-def _patch_histogram_converter() -> None:
-    """Patches skl2onnx's histogram boosting converter, which writes a bool instead of an int."""
-    from skl2onnx.common import tree_ensemble
-
-    add_node = tree_ensemble.add_node
-
-    def wrapper(*args: Any, nodes_missing_value_tracks_true: Any = 0, **kwargs: Any) -> None:
-        missing_flag = int(nodes_missing_value_tracks_true or 0)
-        add_node(*args, nodes_missing_value_tracks_true=missing_flag, **kwargs)
-
-    tree_ensemble.add_node = wrapper
 
 
 def route_missing_values(model: Any, estimator: Any) -> None:

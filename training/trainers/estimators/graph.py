@@ -6,6 +6,7 @@ running each transformer on every string that it can distinguish.
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from copy import deepcopy
 from dataclasses import dataclass
@@ -330,7 +331,9 @@ def convert_to_onnx(estimator: Any, column_count: int, *, is_exact: bool = False
 
     Raises NotConvertible.
     """
-    from skl2onnx import to_onnx
+    # On import, skl2onnx enables a feature of scikit-learn, which warns that this is needless.
+    with warnings.catch_warnings(action="ignore", category=UserWarning):
+        from skl2onnx import to_onnx
     from skl2onnx.common.data_types import DoubleTensorType, FloatTensorType
 
     from tondo.training.trainers.estimators.converters import (

@@ -45,7 +45,10 @@ def restore_thresholds(model: Any, estimator: Any) -> bool:
     """
     originals = defaultdict[tuple[int, float], set[float]](set)
     for index, threshold in tree_splits(InputStep(estimator, ())):
-        originals[index, float(np.float32(threshold))].add(threshold)
+        rounded = np.float32(threshold)
+        if hasattr(estimator, "_predictors") and float(rounded) > threshold:  # skl2onnx rounds down
+            rounded = np.nextafter(rounded, np.float32(-np.inf))
+        originals[index, float(rounded)].add(threshold)
     (node,) = (each for each in model.graph.node if each.op_type.startswith("TreeEnsemble"))
     fields = {each.name: each for each in node.attribute}
     thresholds = np.array(fields["nodes_values"].floats, np.float64)
