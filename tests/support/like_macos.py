@@ -19,6 +19,7 @@ _MISSING = {
     resource: "prlimit RUSAGE_THREAD",
     psutil.Process: "cpu_affinity ionice rlimit",
 }
+os.process_cpu_count = os.cpu_count  # as where sched_getaffinity is missing
 
 
 def _is_called_by_tondo():
