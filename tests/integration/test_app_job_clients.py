@@ -6,6 +6,7 @@ import os
 import random
 from typing import Any
 
+import httpx
 import pytest
 from ray.dashboard.modules.serve.sdk import ServeSubmissionClient
 from ray.exceptions import AuthenticationError
@@ -99,8 +100,10 @@ def test_a_nested_job_acts_as_the_submitter(world: World, role: str) -> None:
         == cluster.dashboard
     )
     world.platform.keys().revoke("bob")
-    with pytest.raises(AuthenticationError, match="revoked"):
+    with pytest.raises(AuthenticationError):  # Ray's client does not show the reason
         client.submit_job(entrypoint="x")
+    refused = httpx.get(f"{world.url}/api/jobs/", headers=client._headers, trust_env=False)
+    assert (refused.status_code, "revoked" in refused.text) == (401, True)
 
 
 @pytest.mark.thorough
