@@ -14,7 +14,7 @@ from tests.conftest import Tondo
 from tests.support.app.derived_shop import DerivedShop, order_lines
 from tests.support.findings.texts import finding_texts
 from tondo.app.access.roles import Identity, Role
-from tondo.app.api.console.pages import _derivation
+from tondo.app.api.console.pages import _visible_source
 from tondo.app.catalog.changes import Put
 from tondo.app.data.derived.service.deriving import derive_with_upstream
 from tondo.app.data.discovery.operations import redact_consumers
@@ -149,8 +149,8 @@ def shop(tmp_path: Path) -> DerivedShop:
 
 def test_other_projects_are_not_named(shop: DerivedShop) -> None:
     """In the console, descriptions, the remarks of a load, and a stream's alert."""
-    assert _derivation(shop.platform, SHOP, "sales") is None
-    assert _derivation(shop.platform, GARDEN, "sales")
+    assert _visible_source(shop.platform, SHOP, "sales") is None
+    assert _visible_source(shop.platform, GARDEN, "sales")
     description: Any = {"derivedSources": ["baskets", "sales"], "deployments": []}
     redact_consumers(shop.platform, SHOP, description)
     assert (description["derivedSources"], description["usersElsewhere"]) == (["baskets"], 1)
