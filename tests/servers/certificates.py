@@ -34,9 +34,17 @@ def certificates(folder: Path, *host_names: str) -> Certificates:
     own = _named("authority", authority, "authority").add_extension(
         x509.BasicConstraints(ca=True, path_length=0), critical=True
     )
+    # Python verifies strictly, so it needs the key usage and the identifiers.
+    unused = dict.fromkeys(("content_commitment", "key_encipherment", "data_encipherment"), False)
+    unused |= dict.fromkeys(("key_agreement", "encipher_only", "decipher_only"), False)
+    usage = x509.KeyUsage(digital_signature=True, key_cert_sign=True, crl_sign=True, **unused)
+    key_id = x509.SubjectKeyIdentifier.from_public_key(authority.public_key())
+    own = own.add_extension(usage, critical=True).add_extension(key_id, critical=False)
     names = [x509.DNSName(name) for name in host_names]
     address = x509.SubjectAlternativeName(names or [x509.IPAddress(ip_address("127.0.0.1"))])
     theirs = _named("server", server, "authority").add_extension(address, critical=False)
+    issuer_id = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(key_id)
+    theirs = theirs.add_extension(issuer_id, critical=False)
     for path, builder in ((made.authority, own), (made.server, theirs)):
         path.write_bytes(builder.sign(authority, hashes.SHA256()).public_bytes(Encoding.PEM))
     plain = server.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
