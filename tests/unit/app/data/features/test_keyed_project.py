@@ -130,7 +130,8 @@ labels = f.Source("labels", table="lake.labels", event_time="t", event_id="id",
                   schema={"id": int, "user": str, "t": "time", "bad": bool})
 seen = f.FeatureView("seen", entity=user, source=labels,
                      features={"n": f.count().including_request()})
-risk = f.FeatureService("risk", [*risk.views, seen])
+from dataclasses import replace
+risk = replace(risk, views=[*risk.views, seen])
 """
 
 
