@@ -24,7 +24,8 @@ from tests.support.paths import ROOT
 from tondo.app.installation.http import instance_header
 
 pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(1200)]
-LAST_RELEASE = "42fbecf5"
+EARLIER_BUILD = "892f8938"
+"""A restart cannot change Python, so this is a build for 3.14, and not release 1.0."""
 
 
 def test_the_readme_works_without_a_compiler_on_a_simulated_mac(dist, tmp_path):
@@ -72,7 +73,7 @@ def test_the_first_examples_work_with_the_newest_libraries(tmp_path):
 def test_an_upgrade_by_the_manual_fails_no_prediction(
     dist, shop_project, bodies, tmp_path, monkeypatch
 ):
-    run_outside(ROOT, "git", "archive", LAST_RELEASE, "-o", tmp_path / "old.tar")
+    run_outside(ROOT, "git", "archive", EARLIER_BUILD, "-o", tmp_path / "old.tar")
     with tarfile.open(tmp_path / "old.tar") as archive:
         archive.extractall(tmp_path / "old")
     python = create_environment(tmp_path / "env", f"{LOCKED} {tmp_path}/old")
@@ -87,7 +88,7 @@ def test_an_upgrade_by_the_manual_fails_no_prediction(
         prepare_home(replace(platform, folder=shop))
         platform.tondo("up")
         platform.tondo("wait", DEPLOYMENT, "--for", "Steady")
-        assert platform.tondo("--version") == "tondo 0.2.0\n"
+        old_version = platform.tondo("--version")
         old_processes = platform.pids(REPLICA) | platform.pids("tondo:control")
         with Traffic(platform, bodies, connections=2, pause_s=0.05) as traffic:
             for step in steps:
@@ -96,6 +97,7 @@ def test_an_upgrade_by_the_manual_fails_no_prediction(
                 assert len(platform.data("models", "list")) == 3
             traffic.goes_on()
         assert traffic.failures == {}
+        assert platform.tondo("--version") != old_version
         assert not old_processes & (platform.pids(REPLICA) | platform.pids("tondo:control"))
         header = dict([instance_header(str(platform.home))])
         with platform.client() as client:
