@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from tondo.features.offline.training_set import TrainingSet, load_training_set
     from tondo.training.canvas import CanvasModel, Gates, Resources, Spine
     from tondo.training.definition.candidates import Candidates, Nearest
+    from tondo.training.definition.encodings import Bytes, Image, Tokens
     from tondo.training.definition.metrics import Metric
     from tondo.training.definition.naive_rules import NaiveRules
     from tondo.training.splits import RandomSplit, RollingSplit, TimeSplit
@@ -23,9 +24,11 @@ if TYPE_CHECKING:
     from tondo.training.trainers.sklearn import fit_sklearn
 
 __all__ = [
+    "Bytes",
     "Candidates",
     "CanvasModel",
     "Gates",
+    "Image",
     "Label",
     "Metric",
     "NaiveRules",
@@ -35,6 +38,7 @@ __all__ = [
     "RollingSplit",
     "Spine",
     "TimeSplit",
+    "Tokens",
     "TrainingSet",
     "custom_model",
     "fit_sklearn",

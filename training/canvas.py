@@ -20,10 +20,12 @@ from tondo.features.values.naming import did_you_mean
 from tondo.features.values.timestamps import to_epoch_micros
 from tondo.training.definition.argument_types import check_fields
 from tondo.training.definition.candidates import Candidates, check_spine
+from tondo.training.definition.encodings import Encoding
 from tondo.training.definition.kinds import OUTPUT_KINDS, ROW_KINDS, OutputKind, kind_for_objective
 from tondo.training.definition.metric_names import DEFAULT_TOP_K, RANKED_KINDS, parse_top_k
 from tondo.training.definition.metrics import AnyMetric, Metric
 from tondo.training.definition.naive_rules import NaiveRules
+from tondo.training.definition.networks import check_network_fields, check_output_kinds
 from tondo.training.definition.segment_definitions import (
     Segments,
     column_names,
@@ -55,12 +57,15 @@ FRAMEWORKS = ("xgboost", "lightgbm", "torch", "text", "language")
 SPOT_LABEL = "tondo-spot"
 """The label of spot (preemptible) nodes; its value is ``true``."""
 STEPS = ("prepare", "train", "assemble", "evaluate")
+CODE_FIELDS = (*STEPS, "module", "loss")
+"""The fields that hold one of the project's functions or classes, or None."""
+_ROUNDS_PER_REPORT = 25
 _FAMILY_PATTERN = re.compile(r"[a-z0-9_]+(\.[a-z0-9_]+)+")
 _LIST_SETTINGS = ("baselines", "without")
 _NOT_FOR_LANGUAGE = (
     *STEPS,
     *("columns", "segments", "baselines", "search", "step_resources", "without", "half_life"),
-    *("refit", "map_keys", "offset", "metrics"),
+    *("refit", "map_keys", "offset", "metrics", "start_from"),
 )
 _FIT_SETTINGS = ("half_life", "refit", "map_keys", "item")
 _ADDITIVE_OBJECTIVES = ("reg:squarederror", "reg:absoluteerror", "reg:pseudohubererror")
@@ -231,7 +236,8 @@ class CanvasModel:
         search: The range of each parameter for ``tondo tune``.
         answer: The output type: ``probability``, ``classes``, ``value``, ``values``,
             ``quantiles``, ``ranking`` or ``retrieval`` (whose label is the chosen item).
-            Inferred from the ``objective`` parameter if set; otherwise ``probability``.
+            Inferred from the ``objective`` parameter if set; otherwise ``probability``. With a
+            ``module`` and several labels, it can be ``value`` or ``probability`` for each name.
         quantiles: The levels to predict when ``answer`` is ``quantiles``.
         step_resources: Resources by step name. Each listed step runs in its own process.
         without: Columns to exclude. Features that only these columns use are not read.
@@ -252,6 +258,12 @@ class CanvasModel:
         candidates: Makes a ranking model find its own items, so that it can be asked for the best
             ``k``. The spine's rows are then users, and its ``Label`` is by user and item.
         metrics: Further metrics to record, which ``Gates(limits=…)`` can name.
+        module: Your own network: a PyTorch or Lightning module's class, or a function that builds
+            one. It is called with the inputs' sizes, and with the ``parameters`` that it names.
+        loss: A function of the module's outputs and the labels. The default depends on ``answer``.
+        encodings: ``Tokens``, ``Image`` or ``Bytes`` for the module's string columns, by name.
+        start_from: The version whose training continues, such as ``"@champion"``.
+        requirements: The packages that training needs, such as ``lightning==2.6.6``.
     """
 
     family: str
@@ -262,7 +274,7 @@ class CanvasModel:
     parameters: Mapping[str, Any] = field(default_factory=dict)
     rounds: int = 300
     early_stopping: int = 20
-    report_every: int = 25
+    report_every: int | None = None
     seed: int = 0
     metric: str | Metric = ""
     gates: Gates = field(default_factory=Gates)
@@ -278,7 +290,7 @@ class CanvasModel:
     assemble: Assemble | None = None
     evaluate: Evaluate | None = None
     search: Mapping[str, str] = field(default_factory=dict)
-    answer: str = ""
+    answer: str | Mapping[str, str] = ""
     quantiles: tuple[float, ...] = (0.1, 0.5, 0.9)
     step_resources: Mapping[str, Resources] = field(default_factory=dict)
     without: tuple[str, ...] = ()
@@ -291,6 +303,11 @@ class CanvasModel:
     services: tuple[FeatureService, ...] = field(default=(), repr=False)
     candidates: Candidates | None = None
     metrics: tuple[str | Metric, ...] = ()
+    module: Callable[..., Any] | None = None
+    loss: Callable[..., Any] | None = None
+    encodings: Mapping[str, Encoding] = field(default_factory=dict)
+    start_from: str = ""
+    requirements: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         set_fields(self, **service_fields(self.family, self.service, self.baselines, self.services))
@@ -304,6 +321,9 @@ class CanvasModel:
             half_life=Any,
             refit=Any,
         )
+        if self.module is not None and self.framework == "xgboost":  # the default
+            set_fields(self, framework="torch")
+        set_fields(self, report_every=self.report_interval, requirements=tuple(self.requirements))
         if not _FAMILY_PATTERN.fullmatch(self.family):
             raise DefinitionError(
                 f"{self.family!r} is not a valid model family",
@@ -334,7 +354,9 @@ class CanvasModel:
             )
         for name, column in (self.columns or {}).items():
             reject_functions(f"{self.family}: column {name!r}", column)
+        check_output_kinds(self)
         self._set_candidates()
+        check_network_fields(self)
         self._check_language_settings()
         self._check_output_type()
         self._check_refit_settings()
@@ -483,13 +505,13 @@ class CanvasModel:
 
     def _check_output_type(self) -> None:
         """Checks that the output type, objective, label and group are compatible."""
-        if self.answer and self.answer not in OUTPUT_KINDS:
+        if isinstance(self.answer, str) and self.answer and self.answer not in OUTPUT_KINDS:
             raise DefinitionError(
                 f"{self.family}: unknown answer type {self.answer!r}",
                 did_you_mean(self.answer, OUTPUT_KINDS, "kinds of answers"),
             )
         kind = "text" if self.framework == "language" else kind_for_objective(self.objective)
-        if kind != self.answer_kind and (kind, self.answer) != ("value", "values"):
+        if kind != self.answer_kind and (kind, self.answer_kind) != ("value", "values"):
             raise DefinitionError(
                 f"{self.family}: objective {self.objective} predicts {kind}, not {self.answer}",
                 "Remove the objective, or choose one that matches answer=.",
@@ -516,7 +538,7 @@ class CanvasModel:
                 f"{self.family} is a retrieval model, but the 'items' parameter is not set",
                 "Set framework='torch' and list the item views in parameters={'items': [...]}.",
             )
-        if isinstance(self.spine.label, Mapping) != (self.answer == "values"):
+        if isinstance(self.spine.label, Mapping) != (self.answer_kind == "values"):
             raise DefinitionError(
                 f"{self.family}: multiple labels and answer='values' must be used together",
                 'Set answer="values" and label={"width": "width_cm", "height": "height_cm"}.',
@@ -527,8 +549,24 @@ class CanvasModel:
         """The model's output type: ``answer`` if set, otherwise inferred from the objective."""
         if self.framework == "language":
             return "text"
+        if isinstance(self.answer, Mapping):
+            return "values"
         objective = str(self.parameters.get("objective", ""))
         return self.answer or (kind_for_objective(objective) if objective else "probability")
+
+    @property
+    def output_kinds(self) -> tuple[str, ...]:
+        """The kind of each output in the order of the labels, or () unless one is a probability."""
+        if not isinstance(self.answer, Mapping) or "probability" not in self.answer.values():
+            return ()
+        return tuple(self.answer[name] for name in self.spine.labels())
+
+    @property
+    def report_interval(self) -> int:
+        """The rounds between checkpoints. An epoch of a user's network is too costly to lose."""
+        if self.report_every is None:
+            return 1 if self.module else _ROUNDS_PER_REPORT
+        return int(self.report_every)
 
     @property
     def row_keys(self) -> tuple[str, ...]:
@@ -604,7 +642,7 @@ class CanvasModel:
         """The names of the fields that hold the project's functions."""
         metrics = {"metric": [self.metric], "metrics": self.metrics}
         return (
-            *(step for step in STEPS if getattr(self, step)),
+            *(name for name in CODE_FIELDS if getattr(self, name)),
             *(name for name in metrics if any(isinstance(m, Metric) for m in metrics[name])),
         )
 
@@ -635,7 +673,9 @@ class CanvasModel:
 
     @property
     def kind(self) -> OutputKind:
-        """The default objective and the metrics for the model's output type."""
+        """The default objective and the metrics for the output type, or the first output's."""
+        if kinds := self.output_kinds:
+            return replace(OUTPUT_KINDS[kinds[0]], objective=OUTPUT_KINDS["values"].objective)
         return OUTPUT_KINDS[self.answer_kind]
 
     @property
@@ -652,8 +692,8 @@ class CanvasModel:
         """Returns a copy of the model with overrides from ``tondo train --set``.
 
         ``train_until``, ``validate_until`` and ``test_until`` move the ends of the split.
-        ``baselines`` and ``without`` are comma-separated lists. They and ``offset`` can be
-        ``none``. Any other name is a parameter of the framework.
+        ``baselines`` and ``without`` are comma-separated lists. They, ``offset`` and
+        ``start_from`` can be ``none``. Any other name is a parameter of the framework.
         """
         parameters, split_ends = dict(self.parameters), dict[str, Any]()
         changes: dict[str, Any] = {}
@@ -666,6 +706,8 @@ class CanvasModel:
                 cutoffs = value if isinstance(value, list | tuple) else str(value).split(",")
                 changes[name] = tuple(_parse_int(name, str(k)) for k in cutoffs)
             elif name == "offset" and self._has_offset_setting:
+                changes[name] = ",".join(_parse_names(value))
+            elif name == "start_from":
                 changes[name] = ",".join(_parse_names(value))
             elif name in _FIT_SETTINGS:
                 changes[name] = value

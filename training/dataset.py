@@ -44,6 +44,7 @@ from tondo.training.rows.spine import KNOWN_AT, LABEL
 from tondo.training.rows.times import times_to_micros
 from tondo.training.rows.weights import WEIGHT, row_weights
 from tondo.training.splits import RollingSplit
+from tondo.training.trainers.modules.columns import module_columns
 from tondo.training.trainers.pretrained import pretrained_file
 from tondo.training.trainers.settings import resolve_network_settings
 
@@ -256,6 +257,8 @@ def _select_columns(
         settings = resolve_network_settings(model.family, "text", model.parameters)
         tokenizer = pretrained_file(settings["pretrained"], "tokenizer.json").read_text("utf-8")
         columns = token_columns(plan, expressions, tokenizer, settings["max_tokens"])
+    elif model.module is not None:
+        columns = module_columns(model, plan, expressions, rows, train_rows)
     else:
         max_categories = MAX_EMBEDDING_KEYS if model.framework == "torch" else MAX_CATEGORIES
         columns = matrix_columns(
@@ -374,7 +377,7 @@ def _output_type(model: CanvasModel, train_rows: pa.Table) -> Answer:
     if model.answer_kind == "quantiles":
         return Answer("quantiles", tuple(f"{level:g}" for level in model.quantiles))
     names = tuple(model.spine.labels()) if model.answer_kind == "values" else ()
-    return Answer(model.answer_kind, names)
+    return Answer(model.answer_kind, names, kinds=model.output_kinds)
 
 
 def _natural_sort_key(name: str) -> tuple[float, str]:

@@ -49,6 +49,7 @@ from tondo.training.scoring.retrieval import (
     retrieval_items,
 )
 from tondo.training.scoring.segments import segment_rows
+from tondo.training.trainers.modules.spec import network_spec
 from tondo.training.trainers.named_outputs import select_output_columns
 from tondo.training.trainers.offsets import fit_offset
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
@@ -128,7 +129,7 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
         parameters={**model.parameters, "objective": model.objective},
         rounds=model.rounds,
         early_stopping=model.early_stopping,
-        report_every=model.report_every,
+        report_every=model.report_interval,
         seed=model.seed,
         metric=model.stopping_metric,
         threads=model.resources.cpus,
@@ -137,10 +138,15 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
         columns=input_names(dataset.columns),
         items=item_column_indexes(model, dataset),
         offset=offset.values if offset else None,
+        network=network_spec(model, dataset),
     )
     context.report(Progress("train", 0, model.rounds, rows=len(dataset.train.label)))
     release_freed_memory()
     fitted = context.trainer.fit(job, context.report)
+    if job.network is not None:
+        from tondo.training.trainers.modules.export import export_network  # loads PyTorch
+
+        return export_network(job, fitted, dataset, model.requirements)
     return replace(fitted, model=offset.add_to(fitted.model)) if offset else fitted
 
 
@@ -175,6 +181,7 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
             framework_version=fitted.framework_version,
             expected=fitted.expected,
             answer=dataset.answer,
+            weights=fitted.weights,
             drift_rows=None if typical_rows is None else dataset.validate.matrix[typical_rows],
         ),
     )

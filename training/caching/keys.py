@@ -12,7 +12,7 @@ from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.system.installed_code import environment_fingerprint, source_digest
 from tondo.training.caching.code import TracedCode, trace_code
 from tondo.training.caching.values import ValueWriter
-from tondo.training.canvas import STEPS, CanvasModel
+from tondo.training.canvas import CODE_FIELDS, CanvasModel
 from tondo.training.dataset import TrainingFrame
 from tondo.training.definition.metrics import Metric
 from tondo.training.package.digest import file_digest, tree_digest
@@ -38,6 +38,10 @@ _TRAINING_FIELDS = (
     "offset",
     "top_k",
 )
+_OMITTED_IF_UNSET = (
+    *("map_keys", "top_k", "item", "offset", "candidates", "metrics"),
+    *("encodings", "start_from", "requirements"),
+)
 _BEFORE_EVALUATION = ("prepare", "train", "assemble", "validate")
 _PREPARE_PARAMETERS = ("objective", "pretrained", "max_tokens", "items")
 """Parameters that affect how a model's labels or columns are built, or that it requires."""
@@ -61,10 +65,24 @@ class Project:
         """
         function = getattr(model, step, None)
         code = TracedCode() if function is None else trace_code(function, self.file, self.folders)
+        if model.module is not None and step not in ("prepare", "assemble", "evaluate", "validate"):
+            code = self._with_network(code, model)
         metrics = model.custom_metrics
         if step in _BEFORE_EVALUATION and not _reads_metrics(code.names):
             metrics = tuple(each for each in metrics if each is model.metric and step == "train")
         return replace(code, digest=code.digest + self.metric_code(metrics))
+
+    def _with_network(self, code: TracedCode, model: CanvasModel) -> TracedCode:
+        parts = [
+            (_function_name(each), trace_code(each, self.file, self.folders))
+            for each in filter(None, (model.module, model.loss))
+        ]
+        digests = [code.digest, *(name + part.digest for name, part in parts)]
+        return replace(
+            code,
+            digest=hashlib.sha256(to_canonical_json(digests)).hexdigest(),
+            reads_outside=code.reads_outside or any(part.reads_outside for _, part in parts),
+        )
 
     def metric_code(self, metrics: Sequence[Metric]) -> str:
         """Returns a digest of the code that the metrics' functions reach, or "" without any."""
@@ -125,7 +143,7 @@ def step_cache_key(
 
 def serialize_definition(model: CanvasModel) -> dict[str, Any]:
     """Serializes a model without its functions. Raises BadInput for an unsupported value."""
-    writer, names = ValueWriter(None), [f.name for f in fields(model) if f.name not in STEPS]
+    writer, names = ValueWriter(None), [f.name for f in fields(model) if f.name not in CODE_FIELDS]
     names.remove("services")  # the digest of the joined rows covers the features
     metrics = model.map_metrics(lambda each: (each.name, each.better, each.form))
     data = {name: writer.data(metrics.get(name, getattr(model, name))) for name in names}
@@ -139,9 +157,11 @@ def serialize_definition(model: CanvasModel) -> dict[str, Any]:
     if not model.spine.has_delay:  # likewise
         spine = {k: v for k, v in data["spine"]["fields"].items() if k not in TIMING_OPTIONS}
         data["spine"] = {"is": "tondo.training.canvas:Spine", "fields": spine}
-    for name in ("map_keys", "top_k", "item", "offset", "candidates", "metrics"):  # likewise
+    for name in _OMITTED_IF_UNSET:  # likewise
         if not getattr(model, name):
             del data[name]
+    if model.module is not None:  # it reads other columns than a built-in network
+        data["module"] = True
     pretrained_model = str(model.parameters.get("pretrained", ""))
     if pretrained_model and (folder := Path(pretrained_model).expanduser()).is_dir():
         data["pretrained"] = tree_digest(folder)

@@ -39,6 +39,8 @@ def definition_digests(model: CanvasModel, file: Path) -> dict[str, str]:
         return {}
     project = Project(file, find_import_roots(file))
     parts |= {s: project.code(model, s).digest for s in _TRAINING_STEPS if getattr(model, s)}
+    if model.module is not None:
+        parts["module"] = project.code(model, "train").digest
     if isinstance(model.metric, Metric):
         parts["metric"] = [parts["metric"], project.metric_code([model.metric])]
     return {

@@ -36,6 +36,8 @@ OUTPUT_KINDS: Mapping[str, OutputKind] = {
 }
 ROW_KINDS = ("probability", "classes", "value", "values", "quantiles")
 """The output types whose rows are scored one by one, which weights and a ``Metric`` need."""
+HEAD_KINDS = ("value", "probability")
+"""The output types that one of a model's several outputs can have."""
 _KINDS_BY_OBJECTIVE = {
     "binary": "probability",
     "multi": "classes",

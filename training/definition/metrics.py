@@ -90,7 +90,7 @@ class Metric:
 
     def without_code(self) -> Metric:
         """Returns a copy that can be sent to a process which has not loaded the project."""
-        changes: dict[str, Any] = {self.form: _not_loaded}
+        changes: dict[str, Any] = {self.form: not_loaded}
         return replace(self, **changes)
 
 
@@ -103,5 +103,6 @@ def is_higher_better(metric: AnyMetric) -> bool:
     return metric.better == "higher" if isinstance(metric, Metric) else is_rising(metric)
 
 
-def _not_loaded(*arguments: Any, **options: Any) -> NoReturn:
+def not_loaded(*arguments: Any, **options: Any) -> NoReturn:
+    """Stands in for a project's function in a process that has not loaded the project."""
     raise RuntimeError("the project's code is not loaded in this process")

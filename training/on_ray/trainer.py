@@ -105,7 +105,7 @@ class RayTrainer(Trainer):
         store.remove(_ERROR_KEY)
         job = replace(job, memory=job.memory or int(self._options["memory"]))
         scaling = self._scaling_config(job)
-        send_code_along(job.metric)
+        send_code_along(job)
         with (
             open_share(self._exchange) as share,
             _ray_train_environment(),

@@ -39,12 +39,13 @@ class Answer:
 
     ``names`` are the classes, targets or quantile levels, in score order. ``width`` is the length
     of an embedding. A runtime returns an array of shape (rows,) for scalar outputs, and (rows,
-    parts) for all others.
+    parts) for all others. If any target is a probability, ``kinds`` has the kind of each.
     """
 
     kind: str = "probability"
     names: tuple[str, ...] = ()
     width: int = 0
+    kinds: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         is_valid_by_kind = {
@@ -241,4 +242,5 @@ def build_prediction_columns(
 
 def parse_answer(data: Mapping[str, Any]) -> Answer:
     """Parses the output description in a manifest."""
-    return Answer(data["output"], tuple(data.get("names", ())), data.get("width", 0))
+    names, kinds = (tuple(data.get(key, ())) for key in ("names", "kinds"))
+    return Answer(data["output"], names, data.get("width", 0), kinds)

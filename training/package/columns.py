@@ -54,6 +54,7 @@ NUMERIC_DTYPES = ("bool", "int", "float")
 LIST_DTYPES = tuple(f"list<{dtype}>" for dtype in NUMERIC_DTYPES)
 MAP_DTYPES = tuple(f"map<str,{dtype}>" for dtype in NUMERIC_DTYPES)
 STRING_DTYPE = "str"
+STRING_LIST_DTYPE = "list<str>"
 DEFAULT_MAP_KEYS = 32
 """The number of keys that a model reads from a declared map, unless it sets ``map_keys``."""
 MAX_CATEGORIES = 1_000
@@ -77,7 +78,8 @@ class MatrixColumn:
     data). ``categories`` is None for numbers, or the known strings, most frequent first. With a
     ``tokenizer``, a string fills ``length`` inputs with tokens. ``conversion`` is set if an
     imported model expects a different type than the family provides. ``is_float64`` is set on all
-    columns of an imported model that rounding to float32 would change.
+    columns of an imported model that rounding to float32 would change. With ``binary``, a base64
+    string fills the inputs with its bytes, or with pixels if that shape has three dimensions.
     """
 
     name: str
@@ -87,6 +89,17 @@ class MatrixColumn:
     tokenizer: str | None = None
     conversion: Conversion | None = None
     is_float64: bool = False
+    binary: tuple[int, ...] | None = None
+
+    @property
+    def is_category_list(self) -> bool:
+        """Whether each item of a list of strings fills one input."""
+        return self.categories is not None and self.length is not None
+
+    @property
+    def expands_text(self) -> bool:
+        """Whether one string fills all of the inputs, with tokens, bytes or pixels."""
+        return bool(self.tokenizer or self.binary)
 
 
 def as_float64(columns: Sequence[MatrixColumn]) -> tuple[MatrixColumn, ...]:
@@ -115,7 +128,7 @@ def matrix_columns(
     Raises DefinitionError if a column has an unsupported type or reads an unknown output.
     """
     train = rows if train is None else train
-    expressions = _supported_outputs(plan, train, max_categories) if columns is None else columns
+    expressions = supported_outputs(plan, train, max_categories) if columns is None else columns
     if columns is None and map_keys:
         maps = {each.column: Col(each.column) for each in plan.outputs if each.dtype in MAP_DTYPES}
         expressions = {**expressions, **maps}
@@ -156,10 +169,10 @@ def token_columns(
 
 def numeric_outputs(plan: ServicePlan, rows: pa.Table | None) -> tuple[MatrixColumn, ...]:
     """Returns a column for each numeric or boolean output, including lists."""
-    return _build_columns(plan, _supported_outputs(plan, None), rows, None)
+    return _build_columns(plan, supported_outputs(plan, None), rows, None)
 
 
-def _supported_outputs(
+def supported_outputs(
     plan: ServicePlan, train_rows: pa.Table | None, max_categories: int = MAX_CATEGORIES
 ) -> dict[str, Expr]:
     """Returns the numeric, boolean, list and categorical outputs."""

@@ -27,6 +27,7 @@ class PackageContent:
         expected: The trainer's scores for ``score_rows``, if available.
         answer: The kind and shape of the model's output.
         drift_rows: Replaces ``score_rows`` in the baseline, if those are not typical.
+        weights: The tensors of a user's network, which are kept so that training can continue.
     """
 
     family: str
@@ -43,3 +44,4 @@ class PackageContent:
     expected: Floats | None = None
     answer: Answer = PROBABILITY
     drift_rows: Matrix | None = None
+    weights: bytes = b""

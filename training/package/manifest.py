@@ -22,13 +22,14 @@ from tondo.training.package.conversions import Conversion
 from tondo.training.package.output_definitions import gathered_keys
 from tondo.training.package.python_functions import reject_functions
 
-SUPPORTED_FORMATS = (1, 2, 3, 4, 6, 7, 8)
+SUPPORTED_FORMATS = (1, 2, 3, 4, 6, 7, 8, 9)
 """The supported manifest formats.
 
 Format 2 adds multi-value outputs, categories and text, which earlier releases would misread. Format
 3 adds custom code and the catch-all category. Format 4 adds columns that read the keys of a map.
 Format 6 adds the grid of a forecast. Format 7 adds a ranker's candidates. Format 8 adds a plan's
-delay and horizon, and float64 or exact integer inputs.
+delay and horizon, and float64 or exact integer inputs. Format 9 adds outputs of different kinds,
+lists of strings, bytes and images.
 """
 ADAPTER_FORMAT = 5
 """The format of a fine-tuned language model's package, which ``training.language`` reads."""
@@ -121,6 +122,10 @@ class Manifest:
             data |= {"format": 8, "dtype": dtype}
         if self.has_exact_integers:
             data |= {"format": 8, "exact_integers": True}
+        if self.answer.kinds:
+            data |= {"format": 9, "kinds": self.answer.kinds}
+        if any(each.binary or each.is_category_list for each in self.columns):
+            data["format"] = 9
         return data | ({"tzdata": self.tzdata} if uses_zones(data) else {})
 
 
@@ -128,6 +133,7 @@ def serialize_column(column: MatrixColumn) -> list[Any]:
     """Serializes a column, omitting trailing None fields so that older digests stay valid."""
     data = [column.name, to_data(column.expr), column.length, column.categories, column.tokenizer]
     reject_functions(f"column {column.name!r}", data[1])  # a custom step may have added it
+    data.append(column.binary)
     while data[-1] is None:
         data.pop()
     return data
@@ -206,9 +212,11 @@ def _parse_column(
     length: int | None = None,
     categories: list[str] | None = None,
     tokenizer: str | None = None,
+    binary: list[int] | None = None,
 ) -> MatrixColumn:
     category_names = None if categories is None else tuple(categories)
-    return MatrixColumn(name, from_data(expr), length, category_names, tokenizer)
+    shape = None if binary is None else tuple(binary)
+    return MatrixColumn(name, from_data(expr), length, category_names, tokenizer, binary=shape)
 
 
 def parse_stored_plan(data: Any) -> ServicePlan:

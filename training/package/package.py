@@ -34,6 +34,7 @@ from tondo.training.package.samples import read_samples, to_serving_rows
 
 MANIFEST_FILE = "manifest.json"
 BASELINE_FILE = "baseline.json"
+WEIGHTS_FILE = "weights.safetensors"
 HELD_OUT_FOLDER = "held-out"
 TOWERS_FOLDER = "towers"
 

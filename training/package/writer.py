@@ -25,6 +25,7 @@ from tondo.training.package.own_code.main import INTEGER
 from tondo.training.package.package import (
     BASELINE_FILE,
     MANIFEST_FILE,
+    WEIGHTS_FILE,
     Package,
     compiler_for,
     load_package,
@@ -51,6 +52,8 @@ def write_package(folder: Path, content: PackageContent) -> Package:
             f"{folder} already exists", "Write each package into a new folder."
         ) from None
     (folder / FILES[content.framework]).write_bytes(content.model)
+    if content.weights:
+        (folder / WEIGHTS_FILE).write_bytes(content.weights)
     outputs = select_outputs(content.plan, content.samples)
     matrix = compiler_for(content.framework)(content.plan, content.columns)(outputs)
     parity, runtime = _select_runtime(folder, content, matrix)

@@ -13,6 +13,7 @@ from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Floats32, Matrix
 from tondo.training.package.columns import MatrixColumn
 from tondo.training.progress import ProgressReporter
+from tondo.training.trainers.modules.spec import NetworkSpec
 from tondo.training.trainers.packed_files import PackedFiles
 
 
@@ -30,6 +31,8 @@ class TrainingJob:
         items: The indexes of the item columns, for a two-tower model.
         memory: Bytes per worker (0: the whole machine). Larger datasets stay on disk.
         offset: Returns what was subtracted from the labels of these rows, if anything.
+        network: The user's own network, which is trained instead of a built-in one.
+        start: The model file, or the weights, of the version whose training continues.
     """
 
     name: str
@@ -48,6 +51,8 @@ class TrainingJob:
     items: tuple[int, ...] = ()
     memory: int = 0
     offset: Callable[[Matrix], Floats32] | None = None
+    network: NetworkSpec | None = None
+    start: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +68,7 @@ class FittedModel:
         remarks: Caveats to show to the user.
         files: The files packaged with a custom class.
         before_refit: The validation scores from before the model was refit on those rows.
+        weights: The tensors of a user's network as safetensors, from which training can continue.
     """
 
     model: bytes
@@ -78,6 +84,7 @@ class FittedModel:
     remarks: tuple[Finding, ...] = ()
     files: PackedFiles | None = None
     before_refit: Floats | None = None
+    weights: bytes = b""
 
     def with_remarks(self, *remarks: Finding | None) -> FittedModel:
         """Returns a copy with further remarks, leaving out None and those that it already has."""

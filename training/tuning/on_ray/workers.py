@@ -87,7 +87,7 @@ def run_tuner(
         ThreadPoolExecutor(1) as executor,
     ):
         storage, path = resolve_file_system(share.url) if share.url else (None, folder.absolute())
-        send_code_along(task.metric, task.job.metric)
+        send_code_along(task.job, task.metric)
         trainable = tune.with_parameters(trial, task=task, job=share_job(share, task.job))
         tuner = tune.Tuner(
             tune.with_resources(trainable, workers.needed if workers else {"cpu": 1}),

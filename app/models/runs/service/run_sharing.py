@@ -14,9 +14,9 @@ from tondo.app.models.runs.service.user_errors import locate_user_errors
 from tondo.app.projects.apply import load_model
 from tondo.features.system.project_folders import find_import_roots, list_project_files
 from tondo.features.system.shared_files import FileShare, SharedFiles
-from tondo.training.canvas import STEPS, CanvasModel
+from tondo.training.canvas import CODE_FIELDS, STEPS, CanvasModel
 from tondo.training.dataset import TrainingFrame
-from tondo.training.definition.metrics import Metric
+from tondo.training.definition.metrics import Metric, not_loaded
 
 
 def run_exchange(platform: Installation, cluster: Cluster | None, run_id: str) -> str:
@@ -44,7 +44,7 @@ class SharedProject:
     def restore_steps(self, model: CanvasModel) -> Iterator[tuple[CanvasModel, Path]]:
         """Reverses ``without_steps``, and yields the model with its file on this node."""
         with self.local_model_file() as file, locate_user_errors(find_import_roots(file)[1]):
-            definition, names = load_model(file), (*STEPS, *model.code_fields)
+            definition, names = load_model(file), (*CODE_FIELDS, *model.code_fields)
             yield replace(model, **{name: getattr(definition, name) for name in names}), file
 
 
@@ -63,6 +63,8 @@ def has_custom_steps(model: CanvasModel) -> bool:
 def without_steps(model: CanvasModel) -> CanvasModel:
     """Returns a model that can be sent to a worker, where pickle would not find its modules."""
     no_steps: dict[str, Any] = dict.fromkeys(STEPS)
+    # Stand-ins keep the checks of the fields that need a module valid.
+    no_steps |= {name: not_loaded for name in ("module", "loss") if getattr(model, name)}
     return replace(model, **no_steps, **model.map_metrics(Metric.without_code))
 
 

@@ -178,7 +178,7 @@ class LanguageRun(Run):
             parameters={**model.parameters, "base": base},
             rounds=math.ceil(settings.epochs * len(train) / settings.batch_size) or model.rounds,
             early_stopping=model.early_stopping,
-            report_every=model.report_every,
+            report_every=model.report_interval,
             seed=model.seed,
             metric="logloss",
             threads=model.resources.cpus,

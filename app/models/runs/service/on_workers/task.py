@@ -139,7 +139,7 @@ class _DriverTrainer(Trainer):
     def fit(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
         from tondo.training.on_ray.metric_code import send_code_along  # loads Ray Train
 
-        send_code_along(job.metric)
+        send_code_along(job)
         with open_share(self.share.url) as share:
             fitted_model: FittedModel = self.driver.call(
                 "fit", share_job(share, job), self.is_baseline, release_cpus=True

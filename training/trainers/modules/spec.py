@@ -1,0 +1,60 @@
+"""What a trainer needs to know about a user's network. Imports no PyTorch."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Literal
+
+from tondo.training.package.columns import MatrixColumn
+
+if TYPE_CHECKING:
+    from tondo.training.canvas import CanvasModel
+    from tondo.training.dataset import Dataset
+
+LENGTH_SUFFIX = ".length"
+"""Ends the name of the column that holds a list's number of items."""
+InputKind = Literal["number", "category", "tokens", "bytes", "image"]
+
+
+@dataclass(frozen=True, slots=True)
+class Input:
+    """One input of a network, from which its layers get their sizes.
+
+    Attributes:
+        kind: ``number``, ``category``, ``tokens``, ``bytes`` or ``image``.
+        shape: The shape of one row's tensor: () for a single value, and (length,) for a list.
+        categories: The number of rows that an embedding needs, including row 0 for the unknown.
+    """
+
+    kind: InputKind
+    shape: tuple[int, ...] = ()
+    categories: int = 0
+
+    @classmethod
+    def of(cls, column: MatrixColumn) -> Input:
+        """Describes a column."""
+        shape = () if column.length is None else (column.length,)
+        if column.binary:
+            return cls("bytes" if len(column.binary) == 1 else "image", column.binary)
+        if column.tokenizer:
+            return cls("tokens", shape)
+        if column.categories is not None:
+            return cls("category", shape, len(column.categories) + 1)
+        return cls("number", shape)
+
+
+@dataclass(frozen=True, slots=True)
+class NetworkSpec:
+    """A user's module and loss, with its inputs in the order of the matrix."""
+
+    module: Callable[..., Any]
+    loss: Callable[..., Any] | None
+    inputs: dict[str, Input]
+
+
+def network_spec(model: CanvasModel, dataset: Dataset) -> NetworkSpec | None:
+    """Describes a model's own network, if it has one."""
+    if model.module is None:
+        return None
+    return NetworkSpec(model.module, model.loss, {c.name: Input.of(c) for c in dataset.columns})
