@@ -22,6 +22,7 @@ from tondo.training.package.output_matching import (
     resolve_selected_outputs,
     unmatched_outputs_error,
 )
+from tondo.training.package.structure.onnx_graphs import nested_graphs
 
 _ML_DOMAIN = "ai.onnx.ml"
 _FILL_TENSOR_NAME = "tondo_fill_values"
@@ -168,7 +169,7 @@ def with_imputer(content: bytes, fill_values: Sequence[float]) -> bytes:
     model = onnx.load_model_from_string(content)
     graph = model.graph
     (input_name,) = (entry.name for entry in graph_inputs(graph))
-    for node in graph.node:
+    for node in (node for each in nested_graphs(graph) for node in each.node):
         for index, name in enumerate(node.input):
             if name == input_name:
                 node.input[index] = _IMPUTED_TENSOR_NAME

@@ -15,8 +15,8 @@ import xgboost
 from onnx import TensorProto, helper
 
 COLUMNS = 4
-GREEDY = "onnx-40-GB-on-the-way"
-"""The one whose structure says nothing: its memory is its arithmetic."""
+GREEDY = ("onnx-40-GB-on-the-way", "onnx-endless-loop", "onnx-any-shape")
+"""Those whose structure is sound: only running them shows what is wrong."""
 Model = dict[str, Any]
 
 
@@ -150,7 +150,7 @@ def hostile_graphs(trees: bytes) -> Iterator[tuple[str, str, bytes]]:
     yield "onnx-endless-loop", ".onnx", _loop()
     yield "onnx-any-shape", ".onnx", _any_shape()
     yield "onnx-other-columns", ".onnx", _plain(_weights(), columns=9)
-    yield GREEDY, ".onnx", _outer_product()
+    yield GREEDY[0], ".onnx", _outer_product()
 
 
 def _weights(dims: list[int] | None = None) -> Any:

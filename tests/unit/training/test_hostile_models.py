@@ -105,10 +105,9 @@ def test_a_hostile_booster_is_refused_as_data(
 
 
 def test_hostile_graphs_are_refused_as_data(tmp_path: Path, trees: bytes) -> None:
-    """External data, loops, huge and free shapes, broken trees: ONNX Runtime never sees them."""
-    found = {h[0]: refusal(tmp_path, *h) for h in hostile_graphs(trees) if h[0] != GREEDY}
+    """External data, huge shapes and broken trees: ONNX Runtime never sees them."""
+    found = {h[0]: refusal(tmp_path, *h) for h in hostile_graphs(trees) if h[0] not in GREEDY}
     assert "another file" in found["onnx-external-data"]
-    assert "Loop" in found["onnx-endless-loop"]
 
 
 @pytest.mark.parametrize(
@@ -255,7 +254,7 @@ def test_a_child_answers_with_nothing_but_its_answer(
 def test_what_no_check_foresees_ends_with_its_child(tmp_path: Path, trees: bytes) -> None:
     """A graph that wants 40 GB on the way, a crash, a hang: an error here, in the same process."""
     before = os.getpid()
-    greedy = next(h for h in hostile_graphs(trees) if h[0] == GREEDY)
+    greedy = next(h for h in hostile_graphs(trees) if h[0] == GREEDY[0])
     with pytest.raises(DamagedData, match="was rejected") as refused:
         ingest_model_file(written(tmp_path, *greedy), ImportSpec(COLUMNS))
     assert refused.value.hint

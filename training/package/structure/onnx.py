@@ -1,7 +1,6 @@
-"""Checks that an ONNX model is self-contained and has bounded time and memory use.
+"""Checks that an ONNX model is self-contained, uses only standard operators and has sound trees.
 
-Loops and operators that can create arbitrarily large tensors are rejected, because a single row
-could then block a replica.
+Time and memory can depend on a request's values, so the runtime limits them instead.
 """
 
 from __future__ import annotations
@@ -18,26 +17,17 @@ from tondo.features.errors import DamagedData
 from tondo.training.package.arrays import Ints
 from tondo.training.package.reasons import summarize_error
 from tondo.training.package.structure.forest import LEAF, check_splits, count_reachable
+from tondo.training.package.structure.onnx_graphs import (
+    all_graphs,
+    all_nodes,
+    drop_weights,
+    inline_functions,
+)
 
-_STANDARD_OPS = """
-Abs Add And ArgMax ArgMin BatchNormalization Cast Ceil Clip Concat Constant Div Dropout Elu
-Equal Erf Exp Flatten Floor Gather Gelu Gemm Greater GreaterOrEqual HardSigmoid HardSwish
-Identity IsInf IsNaN LayerNormalization LeakyRelu Less LessOrEqual Log LogSoftmax MatMul Max
-Mean Min Mish Mul Neg Not Or PRelu Pow Reciprocal ReduceL2 ReduceLogSumExp ReduceMax ReduceMean
-ReduceMin ReduceProd ReduceSum Relu Reshape Round Selu Shape Sigmoid Sign Slice Softmax
-Softplus Softsign Split Sqrt Squeeze Sub Sum Tanh Transpose Unsqueeze Where Xor
-"""
-_ML_OPS = """
-ArrayFeatureExtractor Binarizer CategoryMapper FeatureVectorizer Imputer LabelEncoder
-LinearClassifier LinearRegressor Normalizer OneHotEncoder Scaler SVMClassifier SVMRegressor
-TreeEnsembleClassifier TreeEnsembleRegressor ZipMap
-"""
-_OPERATORS = {
-    "": frozenset(_STANDARD_OPS.split()),
-    "ai.onnx": frozenset(_STANDARD_OPS.split()),
-    "ai.onnx.ml": frozenset(_ML_OPS.split()),
-}
-"""The allowed operators by domain. The first two names mean the same domain."""
+_STANDARD_DOMAINS = {"": "", "ai.onnx": "", "ai.onnx.ml": "ai.onnx.ml"}
+"""The standard domains, and the name under which the library knows each."""
+_RUNTIME_DOMAINS = ("ai.onnx", "com.microsoft", "com.ms.", "org.pytorch.aten")
+"""Prefixes of the domains in which ONNX Runtime prefers its own operator to a local function."""
 _ID_LIMIT = 1 << 31
 """The exclusive upper bound for tree and node IDs."""
 
@@ -48,25 +38,54 @@ def check_onnx(content: bytes, columns: int) -> None:
         model = onnx.load_model_from_string(content)
     except DecodeError as error:
         raise DamagedData("the file is truncated or not an ONNX model") from error
-    if model.functions or model.training_info or not model.graph.node:
-        raise DamagedData("the model must contain operators and no functions or training graph")
+    if model.training_info or not model.graph.node:
+        raise DamagedData("the model must contain operators and no training graph")
     _check_input(model.graph, columns)
-    for tensor in _iter_tensors(model.graph):
+    _check_operators(model)
+    for tensor in _iter_tensors(model):
         _check_tensor(tensor)
-    widths = _infer_widths(model, columns)
-    for node in model.graph.node:
+    drop_weights(model)
+    # A function can take its trees from the attributes of each call.
+    _check_trees(inline_functions(model), columns)
+
+
+def _check_operators(model: Any) -> None:
+    """Raises DamagedData naming every operator that is neither standard nor a local function."""
+    functions = {
+        (function.domain, function.name)
+        for function in model.functions
+        if function.domain and not str(function.domain).startswith(_RUNTIME_DOMAINS)
+    }
+    operators = {(node.domain, node.op_type) for node in all_nodes(model)} - functions
+    if names := sorted(
+        f"{domain}.{name}".removeprefix(".")
+        for domain, name in operators
+        if domain not in _STANDARD_DOMAINS or not onnx.defs.has(name, _STANDARD_DOMAINS[domain])
+    ):
+        raise DamagedData(
+            f"the model has operators that are not standard ONNX: {', '.join(names)}",
+            "Export it without custom operators and before optimizing it for a runtime, or load "
+            "it in a custom_model class.",
+        )
+
+
+def _check_trees(model: Any, columns: int) -> None:
+    ensembles = [node for node in all_nodes(model) if node.op_type in _TREE_CHECKS]
+    widths = _infer_widths(model, columns) if ensembles else {}
+    for node in ensembles:
+        if any(attribute.ref_attr_name for attribute in node.attribute):
+            raise DamagedData("the model's trees are in a function of another opset")
         # Where the width is not known, ONNX Runtime compares it with the trees when it predicts.
-        _check_node(node, widths.get(node.input[0] if node.input else "", _ID_LIMIT))
+        width = widths.get(node.input[0] if node.input else "", _ID_LIMIT)
+        _TREE_CHECKS[node.op_type]({each.name: each for each in node.attribute}, width)
 
 
 def _infer_widths(model: Any, columns: int) -> dict[str, int]:
-    """Returns the column count of each tensor whose shape can be inferred."""
-    model_copy = onnx.ModelProto()
-    model_copy.CopyFrom(model)
-    del model_copy.graph.value_info[:]  # do not trust the shapes that the file declares
-    model_copy.graph.input[0].type.tensor_type.shape.dim[1].dim_value = columns
+    """Returns the column count of each tensor of the main graph whose shape can be inferred."""
+    del model.graph.value_info[:]  # do not trust the shapes that the file declares
+    model.graph.input[0].type.tensor_type.shape.dim[1].dim_value = columns
     try:
-        inferred_model = onnx.shape_inference.infer_shapes(model_copy, data_prop=True)
+        inferred_model = onnx.shape_inference.infer_shapes(model, data_prop=True)
     except (onnx.shape_inference.InferenceError, RuntimeError) as error:
         raise DamagedData(f"shape inference failed: {summarize_error(error)}") from error
     values = (*inferred_model.graph.input, *inferred_model.graph.value_info)
@@ -94,17 +113,26 @@ def _check_input(graph: Any, columns: int) -> None:
         )
 
 
-def _iter_tensors(graph: Any) -> Iterator[Any]:
-    yield from graph.initializer
-    for sparse_tensor in graph.sparse_initializer:
-        raise DamagedData(f"tensor {sparse_tensor.values.name!r} is sparse, which is not supported")
-    for node in graph.node:
-        for attribute in node.attribute:
-            if attribute.HasField("sparse_tensor") or attribute.sparse_tensors:
-                raise DamagedData(f"{node.op_type} has a sparse tensor, which is not supported")
-            yield from attribute.tensors
-            if attribute.HasField("t"):
-                yield attribute.t
+def _iter_tensors(model: Any) -> Iterator[Any]:
+    for graph in all_graphs(model):
+        if isinstance(graph, onnx.FunctionProto):
+            yield from _attribute_tensors(graph.name, graph.attribute_proto)
+        else:
+            yield from graph.initializer
+            for tensor in graph.sparse_initializer:
+                name = tensor.values.name
+                raise DamagedData(f"tensor {name!r} is sparse, which is not supported")
+        for node in graph.node:
+            yield from _attribute_tensors(node.op_type, node.attribute)
+
+
+def _attribute_tensors(operator: str, attributes: Any) -> Iterator[Any]:
+    for attribute in attributes:
+        if attribute.HasField("sparse_tensor") or attribute.sparse_tensors:
+            raise DamagedData(f"{operator} has a sparse tensor, which is not supported")
+        yield from attribute.tensors
+        if attribute.HasField("t"):
+            yield attribute.t
 
 
 def _check_tensor(tensor: Any) -> None:
@@ -123,19 +151,6 @@ def _check_tensor(tensor: Any) -> None:
         raise DamagedData(
             f"tensor {tensor.name!r} does not have the {size} values that it declares"
         )
-
-
-def _check_node(node: Any, columns: int) -> None:
-    if node.op_type not in _OPERATORS.get(node.domain, ()):
-        raise DamagedData(
-            f"operator {node.op_type} is not allowed",
-            "Export the model without it, or import a scikit-learn model as a joblib file.",
-        )
-    attributes = {attribute.name: attribute for attribute in node.attribute}
-    if any(value.HasField("g") or value.graphs for value in attributes.values()):
-        raise DamagedData(f"{node.op_type} has a subgraph, which is not supported")
-    if node.op_type.startswith("TreeEnsemble"):
-        _check_ensemble(attributes, columns)
 
 
 def _check_ensemble(attributes: Mapping[str, Any], columns: int) -> None:
@@ -163,6 +178,37 @@ def _check_ensemble(attributes: Mapping[str, Any], columns: int) -> None:
     if count_reachable(left, right, roots) != len(left):
         raise DamagedData("the model's trees have unreachable nodes")
     check_splits(left, split_columns, columns)
+
+
+def _check_indexed_ensemble(attributes: Mapping[str, Any], columns: int) -> None:
+    """Checks the newer TreeEnsemble, whose splits refer to other splits or to leaves by index."""
+    split_columns = _int_attribute(attributes, "nodes_featureids")
+    split_count, leaf_count = len(split_columns), len(attributes["leaf_targetids"].ints)
+    children: list[Ints] = []
+    for branch in ("true", "false"):
+        indexes = _int_attribute(attributes, f"nodes_{branch}nodeids")
+        is_leaf = _int_attribute(attributes, f"nodes_{branch}leafs") != 0
+        if not len(indexes) == len(is_leaf) == split_count:
+            raise DamagedData("the tree ensemble's node attributes differ in length")
+        if (indexes >= np.where(is_leaf, leaf_count, split_count)).any():
+            raise DamagedData("a tree node has a child that does not exist")
+        # Splits may share a leaf, so each branch gets one of its own, after the splits.
+        own_leaves = np.arange(split_count) + split_count * (len(children) + 1)
+        leaves = np.full(2 * split_count, LEAF)
+        children.append(np.concatenate([np.where(is_leaf, own_leaves, indexes), leaves]))
+    roots = _int_attribute(attributes, "tree_roots")
+    if (roots >= split_count).any():
+        raise DamagedData("a tree has a root that does not exist")
+    left, right = children
+    count_reachable(left, right, roots)
+    check_splits(left[:split_count], split_columns, columns)
+
+
+_TREE_CHECKS = {
+    "TreeEnsemble": _check_indexed_ensemble,
+    "TreeEnsembleClassifier": _check_ensemble,
+    "TreeEnsembleRegressor": _check_ensemble,
+}
 
 
 def _find_indexes(keys: Ints, targets: Ints) -> Ints:
