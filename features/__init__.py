@@ -56,6 +56,7 @@ if TYPE_CHECKING:
         variance,
     )
     from tondo.features.language.aggregations import Aggregation, events
+    from tondo.features.language.event_sequences import last_events
     from tondo.features.language.expressions import (
         Expr,
         col,
@@ -128,6 +129,7 @@ __all__ = [
     "hours",
     "kurtosis",
     "last",
+    "last_events",
     "least",
     "lit",
     "max",

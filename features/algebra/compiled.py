@@ -18,7 +18,7 @@ from tondo.features.algebra.encoders import Encoder, get_encoder
 from tondo.features.algebra.exact import ScaledInt
 from tondo.features.algebra.factories import create_algebra
 from tondo.features.algebra.kinds import Algebra, EventOrder, Partial
-from tondo.features.algebra.lists import pack_lists
+from tondo.features.algebra.lists import pack_lists, to_sortable_array
 from tondo.features.algebra.newest_events import FAILED as FAILED
 from tondo.features.algebra.newest_events import NULL_EVENT, NewestEvents
 from tondo.features.algebra.pairs import pack_columns
@@ -238,9 +238,11 @@ def to_input_values(inputs: AggregationInput, dtype: DType) -> list[Any]:
 
 
 def to_plain_list(array: pa.Array, dtype: DType) -> list[Any]:
-    """Converts an array to Python values: timestamps to µs, −0.0 to 0.0 and lists to bytes."""
+    """Converts an array to Python values: times to µs, −0.0 to 0.0, lists and records to bytes."""
     if is_list(dtype):
         return pack_lists(array)
+    if pa.types.is_struct(array.type):
+        array = to_sortable_array(array)
     if pa.types.is_timestamp(array.type):
         array = array.cast(pa.int64())
     values = as_list(array)
@@ -250,21 +252,32 @@ def to_plain_list(array: pa.Array, dtype: DType) -> list[Any]:
 
 
 def _compile_value(spec: Aggregation, schema: Mapping[str, DType]) -> ColumnFunction | None:
-    """Compiles an aggregation's input. Two inputs become one column of packed pairs."""
+    """Compiles an aggregation's input. Several become one column, of records or packed pairs."""
     if spec.of is None:
         return None
-    compute_left = compile_columns(spec.of, schema)
-    if spec.against is None:
-        return compute_left
-    compute_right = compile_columns(spec.against, schema)
+    if spec.event_columns:
+        return _compile_combined(spec.event_columns, schema, _to_records)
+    if spec.against is not None:
+        return _compile_combined((spec.of, spec.against), schema, pack_columns)
+    return compile_columns(spec.of, schema)
 
-    def compute_pairs(columns: Mapping[str, pa.Array], query_times: pa.Array) -> Any:
-        left, right = compute_left(columns, query_times), compute_right(columns, query_times)
-        masks = [side.errors for side in (left, right) if side.errors is not None]
+
+def _compile_combined(
+    exprs: Iterable[Expr], schema: Mapping[str, DType], combine: Callable[..., pa.Array]
+) -> ColumnFunction:
+    functions = [compile_columns(expr, schema) for expr in exprs]
+
+    def compute(columns: Mapping[str, pa.Array], query_times: pa.Array) -> Column:
+        parts = [function(columns, query_times) for function in functions]
+        masks = [part.errors for part in parts if part.errors is not None]
         errors = np.logical_or.reduce(masks) if masks else None
-        return type(left)(pack_columns(left.values, right.values), errors)
+        return Column(combine(*(part.values for part in parts)), errors)
 
-    return compute_pairs
+    return compute
+
+
+def _to_records(*fields: pa.Array) -> pa.Array:
+    return pa.StructArray.from_arrays(fields, [*map(str, range(len(fields)))])
 
 
 class _ReversibleAlgebra:
@@ -393,11 +406,13 @@ def _find_owners(slots: Slots) -> tuple[int, ...]:
 
 
 def _sharing_key(spec: Aggregation, index: int) -> Aggregation | int:
+    spec = spec.whole_event()
     if spec.event_count is not None:
-        return Aggregation(
-            "", of=spec.of, against=spec.against, condition=spec.condition, group=spec.group
-        )
-    return index if spec.ending is None else replace(spec, ending=0)
+        inputs = ("of", "against", "condition", "group", "siblings", "position")
+        return Aggregation("", **{name: getattr(spec, name) for name in inputs})
+    if spec.ending is not None:
+        return replace(spec, ending=0)
+    return index if spec.position is None else spec
 
 
 def _group_aggregations(slots: Slots) -> tuple[AggregationGroup, ...]:
@@ -418,4 +433,4 @@ def _group_aggregations(slots: Slots) -> tuple[AggregationGroup, ...]:
 def _may_be_large(slot: CompiledAggregation) -> bool:
     spec = slot.spec
     is_large = KINDS[spec.kind].is_large or (spec.k or 1) > _MAX_SMALL_K
-    return is_large or spec.group is not None or is_list(slot.dtype)
+    return is_large or spec.group is not None or is_list(slot.dtype) or spec.position is not None

@@ -6,11 +6,11 @@ from tondo.features.algebra import kinds
 from tondo.features.algebra.collections import Distinct, Quantiles, ValueHistogram
 from tondo.features.algebra.decay import Decayed
 from tondo.features.algebra.hyperloglog import HyperLogLog
-from tondo.features.algebra.lists import get_list_decoder
+from tondo.features.algebra.lists import get_field_decoder, get_list_decoder
 from tondo.features.algebra.moments import Moments
 from tondo.features.algebra.ranking import DistinctFirstLast, Mode, Quantile
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.values.dtypes import DType, is_list
+from tondo.features.values.dtypes import DType, field_dtypes, is_list
 
 
 def create_algebra(spec: Aggregation, dtype: DType) -> kinds.Algebra:
@@ -24,6 +24,9 @@ def create_algebra(spec: Aggregation, dtype: DType) -> kinds.Algebra:
             return kinds.Variance(kind, spec.is_population)
         case "min" | "max":
             return kinds.MinMax(kind)
+        case "last" if spec.position is not None:
+            decode = get_field_decoder(field_dtypes(dtype), spec.position)
+            return kinds.FirstLast(kind, spec.k, decode)
         case "first" | "last":
             algebra = DistinctFirstLast if spec.is_distinct else kinds.FirstLast
             return algebra(kind, spec.k, get_list_decoder(dtype) if is_list(dtype) else None)

@@ -20,6 +20,7 @@ from tondo.features.algebra.folding import fold_values
 from tondo.features.algebra.kinds import (
     Algebra,
     FloatSum,
+    Partial,
 )
 from tondo.features.algebra.native_layout import pack_group
 from tondo.features.algebra.newest_events import NewestEvents, read_numbers
@@ -76,6 +77,11 @@ def _generic_finisher(algebra: Algebra) -> Finisher:
     return finish
 
 
+def _merge_encoded(algebra: Algebra, buffers: list[bytes], offsets: list[int]) -> Partial:
+    partials = map(algebra.read, map(BinaryReader, buffers, offsets))
+    return reduce(algebra.merge, partials, algebra.empty())
+
+
 def _grouped_sum_finisher(algebra: Grouped, *, is_mean: bool) -> Finisher:
     fallback = _generic_finisher(algebra)
 
@@ -110,28 +116,29 @@ def _grouped_sum_finisher(algebra: Grouped, *, is_mean: bool) -> Finisher:
 
 
 class GroupReader:
-    """Computes selected aggregations in a storage group directly from packed cells.
+    """Computes the aggregations ``members``, of one storage group, directly from packed cells.
 
     The cells must not contain future events.
     """
 
-    def __init__(self, slots: Slots, group_index: int, indexes: Sequence[int]) -> None:
-        group = slots.groups[group_index]
-        self.number = group_index
+    def __init__(self, slots: Slots, members: Sequence[int]) -> None:
+        self.number, indexes = slots.places[members[0]][0], [slots.places[i][1] for i in members]
+        group = slots.groups[self.number]
         self.window, self.hop = group.window or 0, group.hop or 1
-        self.members = [group.members[index] for index in indexes]
+        self.members = list(members)
         self._indexes = indexes
         self._finishers = [create_finisher(slots[i]) for i in group.members[: max(indexes) + 1]]
-        self._reads_all = list(indexes) == list(range(len(group.members)))
-        algebras = [group.algebras[index] for index in indexes]
+        self._reads_all = indexes == list(range(len(group.members)))
+        algebras = [slots[index].algebra for index in members]
+        # The columns of last_events() are finished from one partial, which has its own group.
+        self._column_algebras = algebras if slots[members[0]].spec.event_columns else []
         self._empty_values: list[ValueAndState] = [finish_partial(a, a.empty()) for a in algebras]
         self._times_struct = struct.Struct(f"<{len(group.members)}q")
 
     def program(self, slots: Slots) -> tuple[object, ...]:
-        """Describes the group to the C extension, which calls ``read`` for the subclasses."""
-        layout = (
-            pack_group(slots, self.number, self._indexes) if type(self) is GroupReader else None
-        )
+        """Describes the group to the C extension, which calls ``read`` unless it is plain."""
+        is_plain = type(self) is GroupReader and not self._column_algebras
+        layout = pack_group(slots, self.number, self._indexes) if is_plain else None
         return layout, tuple(self._finishers), self._empty_values, self.read
 
     def read(self, cells: Sequence[OpenCell], query_time: int, ttl: int | None) -> PythonRow:
@@ -175,6 +182,9 @@ class GroupReader:
     def _finish_all(self, buffers: list[bytes], offsets: list[int]) -> list[ValueAndState]:
         if not buffers:
             return self._empty_values
+        if algebras := self._column_algebras:
+            partial = _merge_encoded(algebras[0], buffers, offsets)
+            return [finish_partial(algebra, partial) for algebra in algebras]
         values = [finish(buffers, offsets) for finish in self._finishers]
         for data, offset in zip(buffers, offsets, strict=True):
             if offset > len(data):
@@ -209,9 +219,8 @@ class ShiftedWindowReader(GroupReader):
     """Reads the aggregations ``members``, which have one storage group and one shifted window."""
 
     def __init__(self, slots: Slots, members: Sequence[int]) -> None:
-        places, slot = [slots.places[index] for index in members], slots[members[0]]
-        super().__init__(slots, places[0][0], [member for _, member in places])
-        self.members = list(members)
+        super().__init__(slots, members)
+        slot = slots[members[0]]
         self.window, self.ending = slot.spec.lookback or 0, slot.spec.ending or 0
 
     def read(self, cells: Sequence[OpenCell], query_time: int, ttl: int | None) -> PythonRow:
@@ -237,11 +246,9 @@ class EventWindowReader(GroupReader):
     """Reads the aggregations ``members``, which share one list of the newest events."""
 
     def __init__(self, slots: Slots, members: Sequence[int]) -> None:
-        super().__init__(slots, slots.places[members[0]][0], [0] * len(members))
-        self.members = list(members)
+        super().__init__(slots, members)
         self._owner = slots[slots.owners[members[0]]].algebra
         self._algebras = [cast(NewestEvents, slots[index].algebra) for index in members]
-        self._empty_values = self._finish_all([], [])
 
     def _finish_all(self, buffers: list[bytes], offsets: list[int]) -> list[ValueAndState]:
         numbers, entries = read_numbers(buffers, offsets) or [], None
@@ -255,7 +262,6 @@ class EventWindowReader(GroupReader):
                 results.append(finish_partial(algebra.inner, partial))
                 continue
             if entries is None:
-                partials = map(self._owner.read, map(BinaryReader, buffers, offsets))
-                entries = reduce(self._owner.merge, partials, ())
+                entries = _merge_encoded(self._owner, buffers, offsets)
             results.append(finish_partial(algebra, entries))
         return results

@@ -226,7 +226,7 @@ class MinMax(Algebra):
 class FirstLast(Algebra):
     """The first or last ``k`` values in event order, including duplicates.
 
-    ``unpack`` decodes values that are stored in packed form, such as lists.
+    ``unpack`` decodes values that are stored in packed form: one list, or ``k`` records in a row.
     """
 
     def __init__(
@@ -259,7 +259,7 @@ class FirstLast(Algebra):
         if not partial:
             return None
         if self._unpack is not None:
-            return self._unpack(partial[0][3])
+            return self._unpack(b"".join([event[3] for event in partial]))
         return partial[0][3] if self._is_scalar else [event[3] for event in partial]
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:

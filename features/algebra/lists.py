@@ -1,12 +1,16 @@
-"""An order-preserving binary encoding of lists, which sort lexicographically.
+"""An order-preserving binary encoding of lists and records, which sort lexicographically.
 
 Null is the lowest element, then NaN. Aggregations store lists in this form, so ties need no special
 code, and an embedding takes eight bytes per number. Equal lists have equal bytes.
+
+A record is one event of ``last_events``. It is packed like a list whose elements differ in type.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import re
+import struct
+from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import Any
 
@@ -23,6 +27,9 @@ _NULL_CODE, _NAN_CODE = 0, 1
 _NULLABLE_INT = np.dtype([("valid", "u1"), ("number", ">u8")])
 _STRING_TAG, _NULL_TAG, _ESCAPED_ZERO_BYTE, _STRING_TERMINATOR = b"\2", b"\1", b"\0\xff", b"\0\1"
 """The first byte of a string and of a null, an escaped zero byte, and the end of an element."""
+_FIELD_PATTERNS = {"float": b".{8}", "str": b"(?>.*?" + _STRING_TERMINATOR + b")"}
+_INT_PATTERN = b".{9}"
+_BYTES = pa.large_binary()
 
 
 def pack_lists(lists: pa.Array) -> list[bytes | None]:
@@ -45,15 +52,52 @@ def pack_lists(lists: pa.Array) -> list[bytes | None]:
 
 
 def to_sortable_array(values: pa.Array) -> pa.Array:
-    """Packs a list array into bytes so that Arrow can sort it. Other arrays are unchanged."""
-    return (
-        pa.array(pack_lists(values), pa.large_binary()) if pa.types.is_list(values.type) else values
-    )
+    """Packs lists or records into bytes so that Arrow can sort them. Other arrays are unchanged."""
+    if pa.types.is_struct(values.type):
+        fields = map(_pack_field_column, values.flatten())
+        return pc.binary_join_element_wise(*fields, pa.scalar(b"", _BYTES))
+    return pa.array(pack_lists(values), _BYTES) if pa.types.is_list(values.type) else values
+
+
+def pack_record(values: Sequence[Any], dtypes: Sequence[DType]) -> bytes:
+    """Packs one record as ``to_sortable_array`` does. Times are in µs."""
+    return b"".join(map(_pack_field, values, dtypes))
+
+
+def get_field_decoder(dtypes: Sequence[DType], position: int) -> Callable[[bytes], list[Any]]:
+    """Returns a function that reads one field from each of some concatenated records."""
+    patterns = [_FIELD_PATTERNS.get(dtype, _INT_PATTERN) for dtype in dtypes]
+    patterns[position] = b"(" + patterns[position] + b")"
+    find_fields = re.compile(b"".join(patterns), re.DOTALL).findall
+    decode = get_list_decoder(f"list<{dtypes[position]}>")
+    return lambda records: decode(b"".join(find_fields(records)))
 
 
 def get_list_decoder(dtype: DType) -> Callable[[bytes], list[Any]]:
     """Returns the decoder for packed lists of ``dtype``. Timestamps are decoded as µs."""
     return _DECODERS_BY_DTYPE.get(dtype, _unpack_ints)
+
+
+def _pack_field_column(column: pa.Array) -> pa.Array:
+    if pa.types.is_string(column.type):
+        escaped = pc.replace_substring(column.cast(_BYTES), b"\0", _ESCAPED_ZERO_BYTE)
+        tag, end, empty = (pa.scalar(x, _BYTES) for x in (_STRING_TAG, _STRING_TERMINATOR, b""))
+        return pc.binary_join_element_wise(tag, escaped, end, empty).fill_null(_pack_string(None))
+    numbers = _pack_floats(column) if pa.types.is_floating(column.type) else _pack_ints(column)
+    offsets = np.arange(len(numbers) + 1) * numbers.itemsize
+    buffers = [None, pa.py_buffer(offsets), pa.py_buffer(numbers.view(np.uint8))]
+    return pa.Array.from_buffers(_BYTES, len(numbers), buffers)
+
+
+def _pack_field(value: Any, dtype: DType) -> bytes:
+    if dtype == "str":
+        return _pack_string(value)
+    if dtype != "float":
+        return bytes(9) if value is None else b"\1" + (value + (1 << 63)).to_bytes(8)
+    if value is None or value != value:
+        return (_NULL_CODE if value is None else _NAN_CODE).to_bytes(8)
+    bits = int.from_bytes(struct.pack(">d", value + 0.0))
+    return (bits ^ ((1 << 64) - 1 if bits >> 63 else 1 << 63)).to_bytes(8)
 
 
 def _pack_string(text: str | None) -> bytes:

@@ -40,7 +40,7 @@ def aggregate_values(
                 kind, spec.k or 1, values.intervals, values.column, values.entities
             )
         case "first" | "last":
-            return values.ends(kind, spec.k)
+            return values.ends(kind, spec.k, spec.position)
         case "top_k":
             return picks.top_k_values(spec.k or 1, intervals, values.column)
         case "distinct":

@@ -70,11 +70,15 @@ class EventValues:
             self._sorted_events, self._history, self._values_by_row, None, self._groups_by_row
         )
 
-    def ends(self, kind: str, k: int | None) -> AggregateResult:
-        """Returns the first or last value per query, or a list of ``k`` values."""
-        visible_events = self._sorted_events
+    def ends(self, kind: str, k: int | None, field: int | None = None) -> AggregateResult:
+        """Returns the first or last value per query, or a list of ``k`` values.
+
+        If the values are records, the result has only their ``field``.
+        """
+        visible_events, values = self._sorted_events, self._values_by_row
+        values = values if field is None else values.field(field)
         if kind == "last" and k is None:
-            return AggregateResult(picks.values_at(visible_events.latest_rows, self._values_by_row))
+            return AggregateResult(picks.values_at(visible_events.latest_rows, values))
         events = picks.first_or_last_events(kind, k or 1, visible_events.intervals)
         rows = (
             np.where(events < 0, -1, visible_events.rows[events])
@@ -83,8 +87,8 @@ class EventValues:
         )
         if k is None:
             row = pa.array(rows[:, 0], mask=rows[:, 0] < 0)
-            return AggregateResult(picks.values_at(row, self._values_by_row))
-        return AggregateResult(picks.gather_lists(rows, self._values_by_row))
+            return AggregateResult(picks.values_at(row, values))
+        return AggregateResult(picks.gather_lists(rows, values))
 
     @cached_property
     def _sorted_events(self) -> VisibleEvents:

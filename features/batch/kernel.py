@@ -310,7 +310,8 @@ def _group_by_expression(
     """Groups aggregations by their input expression and filter, then by window."""
     groups: dict[Aggregation, dict[object, list[CompiledAggregation]]] = {}
     for slot in slots:
-        input_spec = replace(slot.spec, kind="", k=None, quantiles=(), window=None, ending=None)
+        spec = slot.spec.whole_event()
+        input_spec = replace(spec, kind="", k=None, quantiles=(), window=None, ending=None)
         groups.setdefault(input_spec, {}).setdefault((slot.window, slot.spec.ending), []).append(
             slot
         )

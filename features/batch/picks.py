@@ -105,7 +105,7 @@ def tie_break_keys(values: pa.Array) -> Ints:
 def value_ranks(values: pa.Array) -> Ints:
     """Returns integer sort keys. NaN sorts first, and strings compare by code point.
 
-    Lists compare by their elements, in which null is lowest.
+    Lists and records compare by their elements, in which null is lowest.
     """
     if pa.types.is_floating(values.type):
         numbers = values.fill_null(0.0).to_numpy(zero_copy_only=False)

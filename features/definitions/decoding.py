@@ -15,6 +15,7 @@ from tondo.features.definitions.plan import (
     ViewPlan,
 )
 from tondo.features.definitions.serial import (
+    EVENT_COLUMN,
     EXTENDED_AGGREGATION,
     PART_FORMS,
     SCALAR_MAP_FIELDS,
@@ -113,5 +114,5 @@ _DECODERS: dict[str, tuple[StoredForm, Callable[..., Any]]] = {
     name: (form, _FACTORIES.get(cls, cls))
     for cls, form in zip(_CLASSES, map(_form, _CLASSES), strict=True)
     for name in (form.name, *(form.extension or ())[1:])
-} | {EXTENDED_AGGREGATION: (_form(Aggregation), Aggregation)}
+} | dict.fromkeys((EXTENDED_AGGREGATION, EVENT_COLUMN), (_form(Aggregation), Aggregation))
 """Each stored name's form, and the function that builds the object from its fields."""

@@ -30,6 +30,7 @@ _MODULE_HINTS = _expand(
         "percentile": "Use quantile(col('x'), 0.9).",
         "value_counts": "Use histogram(col('x')).",
         "latest last_k last_n collect_list": "Use last(col('x')), or last(col('x'), k=10).",
+        "sequence struct": "For aligned lists, use last_events(['item_id', 'price'], k=10).",
         "ewm ewma ewm_mean": "Use decayed_mean(col('x'), half_life=days(7)). It decays with time, "
         "not per row.",
         "arg_max argmax max_by": "Use max(col('x')).by('shop').arg_max().",

@@ -42,6 +42,8 @@ _OPTIONAL_FIELDS = frozenset(
 _BASIC_AGGREGATION_FIELDS = ("kind", "of", "k", "window", "condition", "group", "quantiles")
 EXTENDED_AGGREGATION = "extended_aggregation"
 """The stored name of an aggregation with other fields, which earlier releases would ignore."""
+EVENT_COLUMN = "event_column"
+"""The stored name of a column of ``last_events``, which they would read as a plain ``last``."""
 _EXTENDED_KINDS = ("kurtosis", "median", "mode", "quantile", "skew")
 """Kinds without other fields, for which earlier releases would infer a wrong type."""
 SCALAR_MAP_FIELDS = ("defaults", "read_as")
@@ -123,6 +125,7 @@ def to_data(obj: Any) -> Any:
         options = _aggregation_options(obj)
         values = {each: values[each] for each in (*_BASIC_AGGREGATION_FIELDS, *options)}
         name = EXTENDED_AGGREGATION if options or obj.kind in _EXTENDED_KINDS else name
+        name = name if obj.position is None else EVENT_COLUMN
     elif form.extension and values[form.extension[0]]:
         name = form.extension[1]
     elif form.extension:

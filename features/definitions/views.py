@@ -48,6 +48,7 @@ from tondo.features.language.derivation import (
     infer_derived_types,
     with_dependencies,
 )
+from tondo.features.language.event_sequences import expand_sequences
 from tondo.features.language.expressions import Expr, reject_incomplete_when, to_expr, walk
 from tondo.features.language.internal_names import public_name
 from tondo.features.language.previous import reject_previous, uses_previous, without_previous
@@ -366,6 +367,7 @@ def _validate_features(view: str, features: Any) -> FrozenMap[Feature]:
     check_type(f"view {view!r}", "features", features, Mapping)
     if not features:
         raise DefinitionError(f"view {view!r} has no features", "Add at least one feature.")
+    features = expand_sequences(view, features)
     for name, feature in features.items():
         validate_name("feature", name)
         with error_context(f"{view}:{name}"):

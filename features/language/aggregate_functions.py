@@ -64,11 +64,12 @@ def _first_or_last(kind: str, value: Any, k: int | None, is_distinct: bool) -> A
         raise DefinitionError(
             f"{kind}(distinct=True) requires k", "Add k=10 for a list of ten different values."
         )
-    k = None if k is None else _validate_k(kind, k)
+    k = None if k is None else validate_k(kind, k)
     return _build_aggregation(kind, value, k=k, is_distinct=is_distinct)
 
 
-def _validate_k(kind: str, k: int) -> int:
+def validate_k(kind: str, k: int) -> int:
+    """Returns the length of a list, or raises DefinitionError."""
     if type(k) is not int or k < 1:
         raise DefinitionError(f"{kind}(k={k!r}): k must be a positive integer", "Use k >= 1.")
     return k
@@ -152,7 +153,7 @@ def first(value: Any, k: int | None = None, *, distinct: bool = False) -> Aggreg
 
 @explain_arguments("last(col('x'), k=3)")
 def last(value: Any, k: int | None = None, *, distinct: bool = False) -> Aggregation:
-    """Selects the most recent non-null value.
+    """Selects the most recent non-null value. For several columns, see ``last_events``.
 
     Args:
         value: The expression to aggregate.
@@ -175,7 +176,7 @@ def distinct(value: Any) -> Aggregation:
 @explain_arguments("top_k(col('x'), 3)")
 def top_k(value: Any, k: int) -> Aggregation:
     """Lists the ``k`` largest non-null values in descending order, including duplicates."""
-    return _build_aggregation("top_k", value, k=_validate_k("top_k", k))
+    return _build_aggregation("top_k", value, k=validate_k("top_k", k))
 
 
 @explain_arguments("histogram(col('x'))")

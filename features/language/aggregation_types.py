@@ -10,7 +10,7 @@ from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Aggregated, Expr, uses_query_time, walk
 from tondo.features.language.internal_names import public_name
 from tondo.features.language.types import annotate_types, can_fail, infer_dtype
-from tondo.features.values.dtypes import DType, is_list
+from tondo.features.values.dtypes import DType, field_dtypes, is_list
 from tondo.features.values.naming import did_you_mean
 
 LIST_AGGREGATIONS = frozenset({"count", "first", "last"})
@@ -49,8 +49,8 @@ def check_aggregation_inputs(aggregation: Aggregation) -> None:
 def value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
     """Type-checks an aggregation and returns its input type (``int`` for a bare ``count()``).
 
-    Two inputs have a type such as ``pair<float,time>``. Raises DefinitionError if an input, the
-    filter or the group is invalid.
+    Two inputs have a type such as ``pair<float,time>``, and the columns of ``last_events`` one such
+    as ``record<str,float>``. Raises DefinitionError for an invalid input, filter or group.
     """
     if aggregation.condition is not None and infer_dtype(aggregation.condition, schema) != "bool":
         raise DefinitionError(
@@ -80,6 +80,8 @@ def _check_group(group: str | Expr, schema: Mapping[str, DType]) -> None:
 def _infer_value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
     if aggregation.of is None:
         return "int"
+    if columns := aggregation.event_columns:
+        return f"record<{','.join(_event_column_dtype(column, schema) for column in columns)}>"
     kind, dtype = aggregation.kind, infer_dtype(aggregation.of, schema)
     _check_input(aggregation, dtype, allow_time=kind == "corr")
     if aggregation.against is None:
@@ -87,6 +89,16 @@ def _infer_value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) ->
     other_dtype = infer_dtype(aggregation.against, schema)
     _check_input(aggregation, other_dtype, allow_time=kind in ("corr", "slope"))
     return f"pair<{dtype},{other_dtype}>"
+
+
+def _event_column_dtype(column: Expr, schema: Mapping[str, DType]) -> DType:
+    if "<" in (dtype := infer_dtype(column, schema)):
+        raise DefinitionError(
+            f"last_events does not support a column of type {dtype}",
+            "List scalar columns, or reduce this one, as in "
+            "last_events({'tag': col('tags')[0]}, k=8).",
+        )
+    return dtype
 
 
 def _check_input(aggregation: Aggregation, dtype: DType, *, allow_time: bool) -> None:
@@ -135,6 +147,8 @@ def output_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType
 def _ungrouped_dtype(aggregation: Aggregation, input_dtype: DType) -> DType:
     if aggregation.kind == "sum" and input_dtype == "bool":
         return "int"
+    if aggregation.position is not None:
+        input_dtype = field_dtypes(input_dtype)[aggregation.position]
     dtype = KINDS[aggregation.kind].result or input_dtype
     return dtype if aggregation.k is None else f"list<{dtype}>"
 

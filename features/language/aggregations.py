@@ -93,6 +93,8 @@ class Aggregation(Operand):
         event_count: The size of a window of events. Without either window, all history counts.
         against: The second input of an aggregation that has two, such as ``slope``.
         half_life: The half-life of a decayed aggregation, in µs.
+        siblings: For a column of ``last_events``, the other columns.
+        position: The index of ``of`` among all those columns. None for other aggregations.
     """
 
     kind: str
@@ -109,6 +111,8 @@ class Aggregation(Operand):
     half_life: int | None = None
     is_distinct: bool = False
     is_population: bool = False
+    siblings: tuple[Expr, ...] = ()
+    position: int | None = None
     _noun = "an aggregation"
 
     def _as_expr(self) -> Expr:
@@ -238,6 +242,23 @@ class Aggregation(Operand):
         """How long before the query time the window starts (µs), or None without a time window."""
         return None if self.window is None else self.window + (self.ending or 0)
 
+    @property
+    def event_columns(self) -> tuple[Expr, ...]:
+        """For a column of ``last_events``, all its columns in order. Otherwise empty."""
+        if self.position is None or self.of is None:
+            return ()
+        return (*self.siblings[: self.position], self.of, *self.siblings[self.position :])
+
+    def whole_event(self) -> Aggregation:
+        """Returns the first column of a ``last_events``, or any other aggregation itself.
+
+        All columns have the same input and the same partials, so this tells which can share them.
+        """
+        if not self.position:
+            return self
+        first, *others = self.event_columns
+        return replace(self, of=first, siblings=tuple(others), position=0)
+
     def earliest_event_time(self, query_time: int, view_hop: int | None) -> int | None:
         """The start of the time window at ``query_time`` (UTC µs), or None without one."""
         if self.window is None:
@@ -254,7 +275,7 @@ class Aggregation(Operand):
     def expressions(self) -> tuple[Expr, ...]:
         """The expressions to evaluate for every event."""
         inputs = (getattr(self, name) for name in _INPUT_FIELDS)
-        return tuple(expr for expr in inputs if isinstance(expr, Expr))
+        return (*(expr for expr in inputs if isinstance(expr, Expr)), *self.siblings)
 
     def map_expressions(self, function: Callable[[Expr], Expr]) -> Aggregation:
         """Returns a copy with ``function`` applied to each of ``expressions()``."""
@@ -262,7 +283,7 @@ class Aggregation(Operand):
         changes: dict[str, Any] = {
             name: function(expr) for name, expr in inputs.items() if isinstance(expr, Expr)
         }
-        return replace(self, **changes)
+        return replace(self, **changes, siblings=tuple(map(function, self.siblings)))
 
     def columns(self) -> tuple[str, ...]:
         """The source columns that the aggregation reads, including the grouping column."""

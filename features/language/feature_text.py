@@ -26,6 +26,9 @@ def format_feature(feature: Aggregation | Expr) -> str:
     """Formats a feature definition as a single line."""
     if isinstance(feature, Expr):
         return _format_expression(feature)
+    if columns := [*map(_format_expression, feature.event_columns)]:
+        call = f"last_events([{', '.join(columns)}], k={feature.k})"
+        return f"{'.'.join([call, *_modifiers(feature)])}[{columns[feature.position or 0]}]"
     call = f"{feature.kind}({', '.join(_arguments(feature))})"
     return ".".join([call, *_modifiers(feature)])
 

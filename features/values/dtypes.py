@@ -57,6 +57,11 @@ def _is_dtype_name(name: str) -> bool:
     return name in SCALAR_TYPES
 
 
+def field_dtypes(dtype: DType) -> list[DType]:
+    """Returns the types in ``record<a,b,…>``, the input of ``last_events``, or [] for others."""
+    return dtype[len("record<") : -1].split(",") if dtype.startswith("record<") else []
+
+
 def is_list(dtype: DType) -> bool:
     """Whether the type is a list of scalars."""
     return dtype.startswith("list<") and element_dtype(dtype) in SCALAR_TYPES

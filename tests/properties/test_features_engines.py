@@ -129,9 +129,9 @@ def in_one_step(
     """Each aggregation, or each second one, as a request reads it."""
     slots, found = cells[0].slots, {}
     for number, group in enumerate(slots.groups):
-        places = [p for p, index in enumerate(group.members) if index % each == 0]
-        if places:
-            reader = GroupReader(slots, number, places)
+        members = [i for i in range(0, len(slots), each) if slots.places[i][0] == number]
+        if members:
+            reader = GroupReader(slots, members)
             if group.window:
                 start = window_start(q, reader.window, reader.hop)
                 values = reader.read_window(cells, start)

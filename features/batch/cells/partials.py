@@ -362,7 +362,7 @@ def _rank(values: pa.Array) -> Ints:
 
 
 def _to_plain_array(values: pa.Array) -> pa.Array:
-    """Converts timestamps to µs, −0.0 to 0.0 and lists to bytes, like ``to_plain_list``."""
+    """Converts times to µs, −0.0 to 0.0, and nested values to bytes, like ``to_plain_list``."""
     if pa.types.is_timestamp(values.type):
         return values.cast(pa.int64())
     return pc.add(values, 0.0) if pa.types.is_floating(values.type) else to_sortable_array(values)

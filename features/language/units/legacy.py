@@ -33,6 +33,7 @@ def is_legacy(feature: Aggregation | Expr) -> bool:
         or feature.includes_request
         or feature.is_distinct
         or feature.is_population
+        or feature.position is not None
         or isinstance(feature.group, Expr)
     )
     return (

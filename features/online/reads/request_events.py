@@ -10,7 +10,7 @@ import pyarrow as pa
 from tondo.features.algebra.compiled import FAILED, CompiledAggregation
 from tondo.features.algebra.finishing import ValueAndState
 from tondo.features.algebra.kinds import Partial
-from tondo.features.algebra.lists import pack_lists
+from tondo.features.algebra.lists import pack_lists, pack_record
 from tondo.features.algebra.newest_events import NULL_EVENT
 from tondo.features.algebra.pairs import input_dtypes, pack_pair
 from tondo.features.algebra.state import NEVER, newest_event_time
@@ -23,13 +23,13 @@ from tondo.features.definitions.request_events import (
 )
 from tondo.features.errors import DamagedData, ValueStateError
 from tondo.features.language.compile_row import compile_row
-from tondo.features.language.expressions import Col, Expr
+from tondo.features.language.expressions import Col
 from tondo.features.language.previous import hidden_column
 from tondo.features.online.reads.cache import CachedEntity
 from tondo.features.online.reads.derived import DerivedEvaluator, Row
 from tondo.features.online.reads.recent_events import RecentEvents, RequestMatcher
 from tondo.features.online.reads.views import ViewReader, request_dependents
-from tondo.features.values.dtypes import DType, is_list, to_arrow
+from tondo.features.values.dtypes import DType, field_dtypes, is_list, to_arrow
 from tondo.features.values.windows import window_start
 
 
@@ -69,8 +69,7 @@ class RequestEventReader(ViewReader):
             for name, expr in request_dependents(plan).items()
         ]
         for spec in (slots[name].spec for name in aggregations):
-            inputs = (spec.of, spec.against, spec.group, spec.condition)
-            self.expressions += [(expr, schema) for expr in inputs if isinstance(expr, Expr)]
+            self.expressions += [(expr, schema) for expr in spec.expressions()]
         self._cache_partials(len(aggregations))
 
     def with_request(
@@ -186,6 +185,9 @@ def _compile_input(slot: CompiledAggregation, schema: dict[str, DType]) -> Calla
 def _compile_value(slot: CompiledAggregation, schema: dict[str, DType]) -> Callable[[Row], Any]:
     if slot.spec.of is None:
         return lambda event: 1
+    if dtypes := field_dtypes(slot.dtype):
+        readers = [compile_row(column, schema) for column in slot.spec.event_columns]
+        return lambda event: pack_record([each(event, 0) for each in readers], dtypes)
     read, dtype = compile_row(slot.spec.of, schema), slot.dtype
     if slot.spec.against is not None:
         read_other, dtypes = compile_row(slot.spec.against, schema), input_dtypes(dtype)

@@ -303,7 +303,7 @@ def _group_reader(slots: Slots, members: Sequence[int]) -> GroupReader:
         return ShiftedWindowReader(slots, members)
     if spec.event_count is not None:
         return EventWindowReader(slots, members)
-    return GroupReader(slots, slots.places[members[0]][0], [slots.places[i][1] for i in members])
+    return GroupReader(slots, members)
 
 
 def build_splitter(

@@ -134,6 +134,10 @@ def view(**options: Any) -> FeatureView:
         "vector": last(vector), "vector_w": first(vector).over(12_000), "vectors": count(vector),
         "tags": last(col("tags")).over(24_000), "tags_by": first(col("tags")).by("s"),
         "clicks": first(col("clicks")), "clicks_w": last(col("clicks")).over(12_000).where(x > 0),
+        "events": f.last_events(["flag", "s", "x", "n"], k=3),
+        "events_w": f.last_events({"twice": n * 2, "at": "known"}, k=2).over(12_000).where(x < 9),
+        "events_by": f.last_events(["x", "id"], k=2).by("flag"),
+        "events_mean": ref("events_x").mean(), "events_second": ref("events_s")[1],
         "either": ref("vector").fill_null(ref("vector_w")),
     }, **options)  # fmt: skip
 

@@ -25,6 +25,7 @@ from tondo.features import (
     first,
     histogram,
     last,
+    last_events,
     mean,
     milliseconds,
     query_time,
@@ -100,7 +101,7 @@ def views(source: Source) -> tuple[FeatureView, FeatureView, FeatureView]:
         "share": mean(x > 0).over(6_000), "sum_n": total(n).over(24_000), "last": last(x),
         "last_2": last(n, k=2).over(24_000), "first_s": first(col("s")), "top": top_k(x, k=2),
         "last_at": last(col("at")), "fails": total(n * 4).over(24_000), "hist": histogram(col("s")),
-        "vector": last(col("vector")).over(24_000),
+        "vector": last(col("vector")).over(24_000), "events": last_events(["s", "x"], k=3),
         "gap": ref("mean_w") - ref("last"), "since": query_time() - ref("last_at"),
         "later": ref("since") + 1.0, "of_error": ref("fails").fill_null(7),
     })  # fmt: skip
@@ -290,6 +291,8 @@ def plain(column: pa.Array | pa.ChunkedArray) -> list[Any]:
     """Python values as they are served."""
     if pa.types.is_timestamp(column.type):
         return list(column.cast(pa.int64()).to_pylist())
+    if column.type == to_arrow("list<time>"):
+        return list(column.cast(to_arrow("list<int>")).to_pylist())
     return list(column.to_pylist(maps_as_pydicts="strict"))
 
 

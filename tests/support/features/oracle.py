@@ -343,6 +343,8 @@ def _ends(spec: Aggregation, values: list[Any]) -> Any:
     if not values:
         return None
     ordered = values if spec.kind == "first" else values[::-1]
+    if spec.position is not None:
+        ordered = [event[spec.position] for event in ordered]
     ordered = statistics.without_repeats(ordered) if spec.is_distinct else ordered
     return ordered[0] if spec.k is None else ordered[: spec.k]
 

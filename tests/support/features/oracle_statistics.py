@@ -129,7 +129,15 @@ def decayed(spec: Aggregation, events: list[tuple[int, Any]], q: int) -> Any:
 
 
 def compile_input(spec: Aggregation, schema: Any) -> Callable[[Any, int], Any] | None:
-    """An event's value, or its pair of values, of which a time in second place is in days."""
+    """An event's value, or its pair of values, of which a time in second place is in days.
+
+    For ``last_events`` it is the list of all columns, which is never null.
+    """
+    if spec.position is not None:
+        columns = [*spec.siblings]
+        columns.insert(spec.position, spec.of)
+        fields = [compile_event(column, schema) for column in columns]
+        return lambda row, q: [compute(row, q) for compute in fields]
     inputs = [compile_event(expr, schema) for expr in (spec.of, spec.against) if expr is not None]
     if spec.against is None:
         return inputs[0] if inputs else None
