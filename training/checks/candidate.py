@@ -21,8 +21,11 @@ from tondo.training.dataset import Dataset
 from tondo.training.gates.comparison import Comparison, decline_remark
 from tondo.training.gates.import_leakage import IMPORTED_KEY, import_leakage_warning
 from tondo.training.package import Package, Runtime
+from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.rows.learnable_rows import overlap_warning
+from tondo.training.scoring.evaluation import outcomes
+from tondo.training.scoring.metrics import Outcomes, single_output
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -58,12 +61,16 @@ def _check_comparison(candidate: Candidate) -> Iterator[Finding]:
 
 
 def _check_scores(candidate: Candidate) -> Iterator[Finding]:
-    answer, labels, scores = (
-        candidate.dataset.answer,
-        candidate.dataset.test.label,
-        candidate.scores,
-    )
-    weights = candidate.dataset.test.weight
+    answer, rows = candidate.dataset.answer, outcomes(candidate.dataset.test, candidate.scores)
+    yield from _score_remarks(candidate, rows, answer)
+    for index in answer.probability_outputs:
+        name = answer.names[index]
+        for remark in _score_remarks(candidate, *single_output(rows, answer, index)):
+            yield remark.about(name, f"Target {name}: ")
+
+
+def _score_remarks(candidate: Candidate, rows: Outcomes, answer: Answer) -> Iterator[Finding]:
+    labels, scores, weights = rows.label, rows.score, rows.weight
     if answer.kind in ("probability", "classes") and np.isin(scores, (0, 1)).all():
         yield Finding(
             "calibration",
@@ -77,9 +84,7 @@ def _check_scores(candidate: Candidate) -> Iterator[Finding]:
     elif answer.kind == "values":
         train = candidate.dataset.train
         means = np.average(train.label, axis=0, weights=train.weight)
-        yield from weak_target_remarks(
-            answer.names, labels, scores, "a constant", means, 0, weights
-        )
+        yield from weak_target_remarks(rows, answer, "a constant", means)
     elif answer.kind == "value" and candidate.model.metric == "rmse":
         yield from label_shift_remarks(labels, scores, weights)
 

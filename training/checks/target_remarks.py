@@ -2,42 +2,45 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 import numpy as np
 
 from tondo.features.findings import Finding
+from tondo.training.definition.kinds import OUTPUT_KINDS
+from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
+from tondo.training.scoring.metrics import Outcomes, measure
 
 CHAMPION_TOLERANCE = 0.05
-"""The fraction by which a target's RMSE may exceed the champion's without a warning."""
+"""The fraction by which a target's loss may exceed the champion's without a warning."""
 _MIN_CLASS_ROWS = 10
 
 
 def weak_target_remarks(
-    names: Sequence[str],
-    labels: Floats,
-    scores: Floats,
-    baseline: str,
-    baseline_scores: Floats,
-    tolerance: float = 0,
-    weights: Floats | None = None,
+    rows: Outcomes, answer: Answer, baseline: str, baseline_scores: Floats, tolerance: float = 0
 ) -> Iterator[Finding]:
     """Warns about each target on which the model does not beat its ``baseline``."""
-    if len(names) < 2:
+    if len(answer.names) < 2:
         return
-    errors = (
-        np.sqrt(np.average((values - labels) ** 2, axis=0, weights=weights))
-        for values in (scores, baseline_scores)
-    )
-    for name, rmse, baseline_rmse in zip(names, *errors, strict=True):
-        if rmse > 0 and rmse >= baseline_rmse * (1 + tolerance):
+    reason = "The gates pool all targets, so targets with large values dominate"
+    hint = "Put the labels on the same scale, or set Gates(each_output=0.02)."
+    if answer.kinds:
+        reason = f"The model's overall metrics are those of {answer.names[0]}, its first output"
+        hint = "Give this output more weight in the loss, or set Gates(each_output=0.02)."
+    baseline_rows = rows.with_scores(np.broadcast_to(baseline_scores, rows.score.shape))
+    for index in range(1 if answer.kinds else 0, len(answer.names)):
+        name, kind = answer.names[index], OUTPUT_KINDS[answer.output(index).kind]
+        metric = kind.loss or kind.metrics[0]
+        loss, baseline_loss = (
+            measure(metric, each, answer, index) for each in (rows, baseline_rows)
+        )
+        if loss and baseline_loss is not None and loss >= baseline_loss * (1 + tolerance):
             yield Finding(
                 "weak-model",
-                f"For target {name}, the model's rmse is {rmse:.4g}, versus "
-                f"{baseline_rmse:.4g} for {baseline}. The gates pool all targets, so targets "
-                "with large values dominate",
-                "Put the labels on the same scale, or set Gates(each_output=0.02).",
+                f"For target {name}, the model's {metric} is {loss:.4g}, versus "
+                f"{baseline_loss:.4g} for {baseline}. {reason}",
+                hint,
                 subject=name,
             )
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import numpy as np
 import pyarrow as pa
 
@@ -12,11 +14,13 @@ from tondo.training.comparison.batch import (
 )
 from tondo.training.comparison.changes import (
     DecisionCounter,
+    RowChanges,
     measure_changes,
     request_starts,
 )
 from tondo.training.comparison.features import FeatureCounter
 from tondo.training.comparison.largest import LargestChanges
+from tondo.training.comparison.other_outputs import OutputCounter, describe_output
 from tondo.training.comparison.outcomes import OutcomeCounter
 from tondo.training.comparison.results import ReplayComparison
 from tondo.training.comparison.segments import SegmentCounter
@@ -42,11 +46,12 @@ class Comparison:
         self._sizes = SizeCounter()
         self._timeline = Timeline()
         self._largest = LargestChanges()
+        self._other_outputs: dict[str, OutputCounter] = {}
 
     def add(self, batch: ComparedBatch) -> None:
         """Adds a batch. Raises Incomparable if its predictions do not fit the settings."""
         self._settings.check(batch.before.answer, batch.after.answer)
-        self._kind = batch.after.answer.kind
+        self._kind = batch.after.answer.metric_kind
         if len(batch) and self._kind in RANKED_KINDS:
             batch = self._hold_last_request(batch)
         self._count(batch)
@@ -68,6 +73,8 @@ class Comparison:
         if not len(batch):
             return
         changes = measure_changes(batch, self._settings.tolerance)
+        if batch.after.answer.kinds:
+            batch, changes = self._keep_first_output(batch, changes)
         decisions = self._decisions.add(batch, changes)
         states = encode_states(changes.changed, decisions.changed if decisions else None)
         self._rows += len(batch)
@@ -82,13 +89,35 @@ class Comparison:
         self._timeline.add(batch.log.column("at"), states)
         self._largest.add(batch, changes, decisions)
 
+    def _keep_first_output(
+        self, batch: ComparedBatch, changes: RowChanges
+    ) -> tuple[ComparedBatch, RowChanges]:
+        """Counts the other outputs apart, since no size or metric can pool different kinds."""
+        first_name, *other_names = batch.after.answer.names
+        for index, name in enumerate(other_names, 1):
+            if name not in self._other_outputs:
+                self._other_outputs[name] = OutputCounter(self._settings, name, index)
+            self._other_outputs[name].add(batch)
+        if other_names:
+            self._output_notes.add(
+                f"Sizes, decisions and metrics are those of {first_name}, the first output."
+            )
+        batch = batch.output(0, self._settings.targets)
+        first = measure_changes(batch, self._settings.tolerance)
+        size = np.where(changes.has_both, first.size, 0.0)
+        return batch, replace(
+            changes, outputs=(), before=first.before, after=first.after, size=size
+        )
+
     def result(self) -> ReplayComparison:
         """Ends the comparison and explains its largest changes."""
         if self._last_request is not None:
             self._count(self._last_request)
             self._last_request = None
         outcomes, outcome_notes = self._outcomes.result()
-        return {
+        others = [counter.result() for counter in self._other_outputs.values()]
+        output_notes = [*sorted(self._output_notes), *map(describe_output, others)]
+        result: ReplayComparison = {
             "kind": self._kind,
             "rows": self._rows,
             "changed": self._changed,
@@ -105,8 +134,11 @@ class Comparison:
             "periods": self._timeline.result(),
             "outcomes": outcomes,
             "largest": self._largest.result(),
-            "notes": [*sorted(self._output_notes), *outcome_notes, *self._segments.notes()],
+            "notes": [*output_notes, *outcome_notes, *self._segments.notes()],
         }
+        if others:
+            result["other_outputs"] = others
+        return result
 
 
 def _schemas(batch: ComparedBatch) -> tuple[pa.Schema, pa.Schema]:

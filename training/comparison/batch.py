@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.training.definition.segment_definitions import Segments
@@ -52,6 +53,12 @@ class ComparisonSettings:
     def check(self, before: Answer, after: Answer) -> None:
         """Raises Incomparable unless the two output types can be compared with these settings."""
         hint = "Choose a candidate with the same outputs as the served version."
+        if before.kinds or after.kinds:
+            if before != after:
+                raise Incomparable(
+                    f"cannot compare {before.describe()} with {after.describe()}", hint
+                )
+            before = after = after.output(0)
         if before.kind != after.kind:
             raise Incomparable(
                 f"cannot compare {before.kind!r} with {after.kind!r} predictions", hint
@@ -144,6 +151,17 @@ class ComparedBatch:
             None if self.outcomes is None else self.outcomes[rows],
             None if self.trained_on is None else self.trained_on[rows],
         )
+
+    def output(self, index: int, targets: Sequence[str]) -> ComparedBatch:
+        """Returns one target of both sides. ``targets`` is the order of the outcomes, if known."""
+        before, after = (
+            replace(side, answer=side.answer.output(index), scores=side.matrix[:, index])
+            for side in (self.before, self.after)
+        )
+        outcomes, names = self.outcomes, self.after.answer.names
+        if outcomes is not None and pa.types.is_nested(outcomes.type):
+            outcomes = pc.list_element(outcomes, (targets or names).index(names[index]))
+        return replace(self, before=before, after=after, outcomes=outcomes)
 
     def concat(self, other: ComparedBatch) -> ComparedBatch:
         """Appends the rows of a batch from the same served version."""

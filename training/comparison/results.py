@@ -1,6 +1,6 @@
 """Result types for the comparison of served predictions (before) with a candidate's (after)."""
 
-from typing import Any, Literal, TypedDict
+from typing import Any, Literal, NotRequired, TypedDict
 
 OutcomeResult = Literal["better", "worse", "same", "unclear"]
 
@@ -153,12 +153,23 @@ class ReplayChangedRow(TypedDict):
     note: str
 
 
+class ReplayOutput(TypedDict):
+    """The changes of one output: the rows that changed, and the largest difference."""
+
+    name: str
+    changed: int
+    max: float
+    outcomes: ReplayOutcomes
+
+
 class ReplayComparison(TypedDict):
     """The differences between served predictions and a candidate's. All counts are exact.
 
     ``changed`` includes the rows that only the candidate predicts (``appeared``) and those that
     only it cannot (``failed``). ``unanswered`` rows have no prediction on either side.
     ``hotspots`` are the segments in which changes concentrate. ``period`` is in µs.
+    With outputs of different kinds, a row changes if any of them does. Sizes, decisions and
+    outcomes are those of the first output, and the rest are in ``other_outputs``.
     """
 
     kind: str
@@ -176,5 +187,6 @@ class ReplayComparison(TypedDict):
     period: int
     periods: list[ReplayPeriod]
     outcomes: ReplayOutcomes
+    other_outputs: NotRequired[list[ReplayOutput]]
     largest: list[ReplayChangedRow]
     notes: list[str]

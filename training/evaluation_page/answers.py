@@ -10,7 +10,7 @@ from tondo.training.evaluation_page.results import AnswerSections, TargetErrors
 from tondo.training.evaluation_page.thresholds import threshold_points
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
-from tondo.training.scoring.metrics import Outcomes, quantile_levels
+from tondo.training.scoring.metrics import Outcomes, quantile_levels, single_output
 from tondo.training.scoring.scores import BIN_COUNT, calibration
 
 OTHER_CLASSES_LABEL = "all others"
@@ -52,11 +52,22 @@ def _multiclass_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
 
 
 def _regression_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
-    label = rows.label.reshape(len(rows.label), -1)
-    names = answer.names or ("",)
-    return {
-        "errors": [_summarize_errors(n, label[:, k], rows.parts[:, k]) for k, n in enumerate(names)]
-    }
+    return {"errors": [_summarize_errors("", rows.label, rows.score)]}
+
+
+def _target_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
+    data: AnswerSections = {"errors": []}
+    for index, name in enumerate(answer.names):
+        target_rows, target = single_output(rows, answer, index)
+        if target.kind == "value":
+            data["errors"].append(_summarize_errors(name, target_rows.label, target_rows.score))
+            continue
+        sections = _probability_sections(target_rows, target)
+        bins, points = sections["calibration"], sections.get("points", [])
+        data.setdefault("probabilities", []).append(
+            {"name": name, "calibration": bins, "points": points}
+        )
+    return data
 
 
 def _summarize_errors(name: str, label: Floats, score: Floats) -> TargetErrors:
@@ -123,7 +134,7 @@ _SECTION_BUILDERS: Mapping[str, Callable[[Outcomes, Answer], AnswerSections]] = 
     "probability": _probability_sections,
     "classes": _multiclass_sections,
     "value": _regression_sections,
-    "values": _regression_sections,
+    "values": _target_sections,
     "quantiles": _quantile_sections,
     "ranking": _ranking_sections,
 }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterator
+from dataclasses import replace
 
 from tondo.training.definition.metric_names import parse_top_k
 from tondo.training.evaluation_page.charts import Axis, Chart, Series, VerticalMarker, fit_axis
@@ -39,6 +40,10 @@ def output_charts(page_data: PageNumbers) -> Iterator[Chart]:
         yield _calibration_chart(page_data["calibration"])
     for errors in page_data.get("errors", ()):
         yield from _error_charts(errors)
+    for target in page_data.get("probabilities", ()):
+        curves = _roc_and_pr_charts(target["points"]) if target["points"] else ()
+        for chart in (*curves, _calibration_chart(target["calibration"])):
+            yield replace(chart, title=f"{chart.title} of {target['name']}")
     if "coverage" in page_data:
         yield _coverage_chart(page_data["coverage"])
     if "places" in page_data:

@@ -29,7 +29,9 @@ _OUTPUT_TITLES = {"class": "Class", "target": "Value", "quantile": "Quantile"}
 def render(page_data: PageNumbers, version: ModelVersion, costs: Costs | None = None) -> str:
     """Renders a version's evaluation page. Raises DamagedData for an unknown data format."""
     check_format(page_data, version.name)
-    costs, points = costs or Costs(), page_data.get("points")
+    costs, points, threshold_target = costs or Costs(), page_data.get("points"), ""
+    if targets := page_data.get("probabilities"):
+        points, threshold_target = targets[0]["points"], targets[0]["name"]
     title = describe_metric(page_data["metric"])[0]
     page = {
         **page_data,
@@ -41,6 +43,7 @@ def render(page_data: PageNumbers, version: ModelVersion, costs: Costs | None = 
         "charts": list(output_charts(page_data)),
         "learning": list(learning_charts(page_data)),
         "costs": costs,
+        "threshold_target": threshold_target,
         "thresholds": threshold_table(points, costs) if points else [],
         "ratios": best_thresholds_by_ratio(points) if points else [],
         "segments": _segment_rows(page_data),
@@ -91,7 +94,7 @@ def _per_output_context(page_data: PageNumbers) -> dict[str, object]:
     for name, _, segment, value in page_data["metrics"]:
         kind, _, output = segment.partition("=")
         if kind in _OUTPUT_TITLES and segment not in page_data["segments"]:
-            title = _OUTPUT_TITLES[kind]
+            title = "Output" if "kinds" in page_data["answer"] else _OUTPUT_TITLES[kind]
             rows_by_output.setdefault(output, {})[name] = value
     metrics = list(dict.fromkeys(name for row in rows_by_output.values() for name in row))
     return {"parts": rows_by_output, "part_title": title, "part_metrics": metrics}

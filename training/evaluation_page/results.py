@@ -33,6 +33,14 @@ class TargetErrors(TypedDict):
     quantiles: list[float]
 
 
+class TargetProbabilities(TypedDict):
+    """The ``calibration`` and ``points`` of one probability among several outputs."""
+
+    name: str
+    calibration: list[list[float]]
+    points: list[list[Any]]
+
+
 class QuantileInterval(TypedDict):
     """The coverage and mean width of the outermost quantiles, and how often quantiles cross."""
 
@@ -49,6 +57,7 @@ class AnswerSections(TypedDict, total=False):
     points: list[list[Any]]  # threshold (None for never), hits, false alarms
     confusion: ConfusionMatrix
     errors: list[TargetErrors]
+    probabilities: list[TargetProbabilities]
     coverage: list[list[float]]  # quantile level, fraction of labels below it
     between: QuantileInterval
     places: list[list[float]]  # rank, mean label, mean label in the best order

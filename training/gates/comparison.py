@@ -24,7 +24,12 @@ from tondo.training.dataset import Dataset, Split, TrainingFrame, label_values
 from tondo.training.definition.metrics import AnyMetric, is_higher_better
 from tondo.training.gates.learned_rows import SeenRows
 from tondo.training.gates.parts import worse_part
-from tondo.training.gates.promotion import MarginFunction, MetricValues, no_margin
+from tondo.training.gates.promotion import (
+    MarginFunction,
+    MetricValues,
+    check_log_loss_gate,
+    no_margin,
+)
 from tondo.training.package import Package
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.package.own_code.process import CodeFailed
@@ -32,7 +37,7 @@ from tondo.training.progress import Progress
 from tondo.training.rows.spine import LABEL
 from tondo.training.scoring.evaluation import Evaluation, outcomes
 from tondo.training.scoring.jackknife import Predictions
-from tondo.training.scoring.metrics import Outcomes, compute_metrics
+from tondo.training.scoring.metrics import Outcomes, compute_metrics, output_label
 from tondo.training.scoring.paired import chance_loss, significance_margin
 from tondo.training.scoring.retrieval import evaluation_runtime, retrieval_items
 from tondo.training.steps import RunContext
@@ -102,7 +107,7 @@ class Comparison:
         flattered: The champion's possibly inflated metrics, if it may have seen the test
             rows. A candidate that matches them passes, but a worse score proves nothing.
         margin: Returns the margin of error for a metric difference.
-        worse_part: Why ``each_segment`` or ``each_output`` holds the candidate.
+        worse_part: Why a segment or an output holds the candidate.
     """
 
     champion: MetricValues | None = None
@@ -181,11 +186,29 @@ def compare_with_champion(
         candidate = Predictions(outcomes(test, scores), answer)
     rival = Predictions(champion_outcomes.take(unseen_indexes), champion_answer)
     part = worse_part(model, test.table, unseen_indexes, candidate, rival, segments or {})
+    part = part or _worse_probabilities(model, test.table, unseen_indexes, candidate, rival)
     if problem:
         flattered = compute_metrics(champion_outcomes, champion_answer, model.declared_metrics)
         return Comparison(problem=problem, flattered=flattered, worse_part=part)
     comparison = _compare_predictions(model, dataset, candidate, rival, unseen_indexes)
     return replace(comparison, worse_part=part)
+
+
+def _worse_probabilities(
+    model: CanvasModel, table: pa.Table, rows: Ints, candidate: Predictions, champion: Predictions
+) -> str:
+    """Applies the log loss gate to the outputs that the overall metrics leave out."""
+    for index in (index for index in candidate.answer.probability_outputs if index > 0):
+        new, old = (replace(each, output=index) for each in (candidate, champion))
+        if problem := check_log_loss_gate(
+            {"logloss": new.metric("logloss")},
+            {"logloss": old.metric("logloss")},
+            model.gates,
+            output_label(candidate.answer, index),
+            partial(noise_margin, model, table.take(rows), new, old),
+        ):
+            return problem
+    return ""
 
 
 def _compare_predictions(
@@ -209,15 +232,9 @@ def _compare_predictions(
         margin=compute_margin,
     )
     if answer.kind == "values" and model.gates.each_output is None:
-        rows, champion_scores = candidate.outcomes, champion_predictions.outcomes.score
+        champion_scores = champion_predictions.outcomes.score
         remarks = weak_target_remarks(
-            answer.names,
-            rows.label,
-            rows.score,
-            "the champion",
-            champion_scores,
-            CHAMPION_TOLERANCE,
-            rows.weight,
+            candidate.outcomes, answer, "the champion", champion_scores, CHAMPION_TOLERANCE
         )
         comparison = replace(comparison, remarks=tuple(remarks))
     if len(unseen_indexes) == row_count:

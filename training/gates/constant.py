@@ -196,10 +196,12 @@ def constant_scores(
         value = (counts + 0.5) / (counts + 0.5).sum()  # so that no class is impossible
     elif answer.kind == "quantiles":
         value = _quantiles(train_labels, quantile_levels(answer), weights)
-    elif metric == "mae":
+    elif metric == "mae" and not answer.kinds:
         value = _quantiles(train_labels, [0.5], weights)[0]
     else:
         value = np.average(train_labels, axis=0, weights=weights)
+        if metric == "mae":  # the first output's, and no measure of the others
+            value[0] = _quantiles(train_labels[:, 0], [0.5], weights)[0]
     if searches_constant(answer.kind, metric):
         value = _search_constant(answer, metric, train_labels, weights, value)
     return np.full(answer.shape(len(labels)), value, np.float64)
@@ -220,14 +222,25 @@ def _search_constant(
     rows = Outcomes(labels, labels, weight=weights)
     if len(labels) > _SEARCH_ROWS:
         rows = rows.take(np.random.default_rng(0).integers(0, len(labels), _SEARCH_ROWS))
-    constants = [start]
-    if answer.kind == "probability":
-        constants += [*np.clip(_SEARCH_LEVELS, 0.001, 0.999)]
-    else:
-        constants += [*np.quantile(rows.label, _SEARCH_LEVELS, axis=0)]
     shape = answer.shape(len(rows.label))
-    values = [measure(metric, rows.with_scores(np.full(shape, each)), answer) for each in constants]
-    return constants[_best_index(metric, values)]
+
+    def best_of(constants: Sequence[Floats]) -> Floats:
+        scored = (rows.with_scores(np.full(shape, each)) for each in constants)
+        return constants[_best_index(metric, [measure(metric, each, answer) for each in scored])]
+
+    if not answer.kinds or answer.is_single:
+        return best_of([start, *_plausible_constants(answer.metric_kind, rows.label)])
+    for index, kind in enumerate(answer.kinds):  # different kinds have no level in common
+        is_output = np.arange(len(answer.kinds)) == index
+        values = _plausible_constants(kind, rows.label[:, index])
+        start = best_of([start, *(np.where(is_output, value, start) for value in values)])
+    return start
+
+
+def _plausible_constants(kind: str, labels: Floats) -> Floats:
+    if kind == "probability":
+        return np.clip(_SEARCH_LEVELS, 0.001, 0.999)
+    return np.asarray(np.quantile(labels, _SEARCH_LEVELS, axis=0))
 
 
 def _quantiles(values: Floats, fractions: npt.ArrayLike, weights: Floats | None) -> Floats:

@@ -12,11 +12,14 @@ import pyarrow as pa
 
 from tondo.features.values.number_text import format_score
 from tondo.training.canvas import CanvasModel
+from tondo.training.definition.kinds import OUTPUT_KINDS
 from tondo.training.definition.metrics import AnyMetric
 from tondo.training.package.arrays import Ints
 from tondo.training.scoring.jackknife import Predictions, jackknife, margin_of_error
 from tondo.training.scoring.metrics import (
     has_output_values,
+    is_defined_for,
+    measured_output,
     output_label,
     segment_members,
     segment_outcomes,
@@ -92,7 +95,8 @@ def _segment_parts(
 
 def _has_rare_outcome(predictions: Predictions) -> bool:
     """Whether a few rows are the only ones of their kind, and so decide the metric."""
-    label, kind = predictions.outcomes.label, predictions.answer.kind
+    rows, answer = measured_output(predictions.outcomes, predictions.answer, predictions.output)
+    label, kind = rows.label, answer.kind
     if kind == "ranking":
         return bool(np.count_nonzero(label) < _MIN_CLASS_ROWS)
     if kind not in ("probability", "classes"):
@@ -105,12 +109,15 @@ def _output_parts(
 ) -> Iterator[_Part]:
     if (tolerance := model.gates.each_output) is None:
         return
-    answer, metric = candidate.answer, model.metric
-    if not has_output_values(metric, candidate.outcomes, answer):
-        metric = model.default_metric
+    answer = candidate.answer
+    has_values = has_output_values(model.metric, candidate.outcomes, answer)
     for index in range(len(answer.names)):
+        metric, output = model.metric, answer.output(index)
+        if not (has_values and is_defined_for(metric, output)):
+            metric = OUTPUT_KINDS[output.kind].metrics[0]
         new, old = (replace(each, output=index) for each in (candidate, champion))
-        yield _Part(f"for {output_label(answer, index)}", metric, tolerance, new, old, rows)
+        if not _has_rare_outcome(new):
+            yield _Part(f"for {output_label(answer, index)}", metric, tolerance, new, old, rows)
 
 
 def _degrees_of_freedom(part: _Part, groups: Ints) -> int:

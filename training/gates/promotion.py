@@ -54,6 +54,7 @@ def decide(
     margin: MarginFunction = no_margin,
     metrics: Sequence[AnyMetric] = (),
     worse_part: str = "",
+    calibration_errors: MetricValues | None = None,
 ) -> Decision:
     """Checks the candidate's test metrics against the gates, stopping at the first failure.
 
@@ -70,6 +71,7 @@ def decide(
         margin: Returns the regression that is tolerated as chance.
         metrics: The model's other metrics, which the gates may limit.
         worse_part: Why a segment or an output is worse than the champion's. Holds the candidate.
+        calibration_errors: The error of each probability by name, among outputs of several kinds.
     """
     if unfit:
         return Hold(unfit)
@@ -78,7 +80,8 @@ def decide(
         return Hold(f"{primary} cannot be measured: {_why_undefined(primary)}")
     if not math.isfinite(value):
         return Hold(f"{primary} is {value}: some predictions are NaN or infinite")
-    if problem := next(_failed_gates(candidate, value, gates, primary, metrics), ""):
+    errors = calibration_errors or {"": candidate.get("calibration_error")}
+    if problem := next(_failed_gates(candidate, value, gates, primary, metrics, errors), ""):
         return Hold(problem)
     champion_value = champion.get(str(primary)) if champion else None
     if champion_value is not None and not math.isfinite(champion_value):
@@ -112,7 +115,7 @@ def decide(
             f"{regression_message} by more than {format_score(gates.max_loss)}{margin_note}"
         )
     if primary != _LOG_LOSS and (
-        reason := _check_log_loss_gate(candidate, champion, gates, rows, margin)
+        reason := check_log_loss_gate(candidate, champion, gates, rows, margin)
     ):
         return Hold(reason)
     if math.isfinite(most_lost) and loss > most_lost * abs(champion_value):
@@ -134,14 +137,17 @@ def _failed_gates(
     gates: Gates,
     metric: AnyMetric,
     others: Sequence[AnyMetric],
+    calibration_errors: MetricValues,
 ) -> Iterator[str]:
     """Yields a message for each absolute gate that the candidate fails."""
     if gates.min_primary is not None and _is_worse(value, gates.min_primary, metric):
         yield f"{metric} {format_score(value)} fails the gate of {format_score(gates.min_primary)}"
-    bound, error = gates.max_calibration_error, candidate.get("calibration_error")
-    if bound is not None and (error is None or not error <= bound):
-        status = "could not be measured" if error is None else f"is {format_score(error)}"
-        yield f"calibration error {status}, but the gate allows at most {format_score(bound)}"
+    bound = gates.max_calibration_error
+    for output, error in calibration_errors.items():
+        if bound is not None and (error is None or not error <= bound):
+            subject = f"calibration error of {output}" if output else "calibration error"
+            status = "could not be measured" if error is None else f"is {format_score(error)}"
+            yield f"{subject} {status}, but the gate allows at most {format_score(bound)}"
     for each in (metric, *others):
         if (limit := (gates.limits or {}).get(str(each))) is None:
             continue
@@ -159,7 +165,7 @@ def _why_undefined(metric: AnyMetric) -> str:
     )
 
 
-def _check_log_loss_gate(
+def check_log_loss_gate(
     candidate: MetricValues,
     champion: MetricValues,
     gates: Gates,

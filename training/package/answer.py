@@ -56,6 +56,35 @@ class Answer:
             self.kind, len(self.names) > 0
         ):
             raise DamagedData(f"invalid model output: kind {self.kind!r} with names {self.names}")
+        if self.kinds and not (
+            self.kind == "values"
+            and len(self.kinds) == len(self.names)
+            and {*self.kinds} <= {"value", "probability"}
+        ):
+            raise DamagedData(f"invalid model output: kinds {self.kinds} with names {self.names}")
+
+    @property
+    def metric_kind(self) -> str:
+        """The kind whose built-in metrics the model has. Different kinds have the first one's."""
+        return self.kinds[0] if self.kinds else self.kind
+
+    @property
+    def probability_outputs(self) -> list[int]:
+        """The indexes of the targets that are probabilities."""
+        return [index for index, kind in enumerate(self.kinds) if kind == "probability"]
+
+    def output(self, index: int) -> Answer:
+        """Returns the answer of a model that predicts only this target or quantile."""
+        if self.kind == "values":
+            return Answer(self.kinds[index] if self.kinds else "value")
+        return Answer(self.kind, (self.names[index],))
+
+    def describe(self) -> str:
+        """Names the kind and the outputs, for messages."""
+        names = self.names
+        if self.kinds:
+            names = tuple(f"{name} ({kind})" for name, kind in zip(names, self.kinds, strict=True))
+        return f"{self.kind} {', '.join(names)}".strip()
 
     @property
     def is_single(self) -> bool:
@@ -70,19 +99,18 @@ class Answer:
         """Says how this output differs from the expected one, or "". Classes may differ."""
         if self == expected or self.kind == expected.kind == "classes":
             return ""
-        texts = (f"{each.kind} {', '.join(each.names)}".strip() for each in (self, expected))
-        return "it predicts {}, not {}".format(*texts)
+        return f"it predicts {self.describe()}, not {expected.describe()}"
 
     def check(self, scores: Floats) -> None:
         """Raises DamagedData if the scores should be probabilities but are not."""
-        invalid_score = self._first_invalid_score(scores)
-        if invalid_score is None:
+        if (invalid := self._first_invalid_score(scores)) is None:
             if problem := self._normalization_error(scores):
                 raise DamagedData(
                     f"the model returned {problem}",
                     "Divide each row by its sum. For a model file, use a custom_model class.",
                 )
             return
+        invalid_score, subject = invalid
         hint = (
             "If these are log-odds, add a sigmoid to the model, or train it with a logistic "
             "objective such as binary:logistic. To serve raw scores, set answer='value'."
@@ -91,19 +119,20 @@ class Answer:
             hint = (
                 "If these are logits, add a softmax to the model, so that it returns probabilities."
             )
+        if self.kinds:
+            hint = 'If these are log-odds, add a sigmoid to this output, or make its kind "value".'
         if math.isnan(invalid_score):
             hint = "Make the model handle missing and extreme values, e.g. by imputing them."
         raise DamagedData(
-            f"the model returned {invalid_score:.4g}, which is not a probability", hint
+            f"the model returned {invalid_score:.4g}{subject}, which is not a probability", hint
         )
 
     def validation_error(self, scores: Floats) -> str:
         """Returns an error message if the scores are invalid probabilities, or "" otherwise."""
         if scores.size == 1 and _MIN_PROBABILITY <= scores.item() <= _MAX_PROBABILITY:
             return ""
-        invalid_score = self._first_invalid_score(scores)
-        if invalid_score is not None:
-            return f"predict returned {invalid_score:.4g}, not a probability"
+        if (invalid := self._first_invalid_score(scores)) is not None:
+            return "predict returned {:.4g}{}, not a probability".format(*invalid)
         problem = self._normalization_error(scores)
         return problem and f"predict returned {problem}"
 
@@ -117,15 +146,16 @@ class Answer:
                 return f"class probabilities that add up to {total:.4g}, not 1"
         return ""
 
-    def _first_invalid_score(self, scores: Floats) -> float | None:
-        if self.kind not in ("probability", "classes"):
-            return None
-        if scores.size > _MAX_LOOP_SIZE:
-            scores = scores[~((scores >= _MIN_PROBABILITY) & (scores <= _MAX_PROBABILITY))][:1]
-        # Most requests have one row, for which a loop is ten times as fast as NumPy.
-        for score in scores.ravel().tolist():
-            if not _MIN_PROBABILITY <= score <= _MAX_PROBABILITY:
-                return float(score)
+    def _first_invalid_score(self, scores: Floats) -> tuple[float, str] | None:
+        """Returns a score that should be a probability but is not, and words for its output."""
+        if self.kind in ("probability", "classes"):
+            score = _first_non_probability(scores)
+            return None if score is None else (score, "")
+        for index, kind in enumerate(self.kinds):
+            if kind == "probability":
+                score = _first_non_probability(scores if self.is_single else scores[:, index])
+                if score is not None:
+                    return score, f" for {self.names[index]}"
         return None
 
     def sort_quantiles(self, scores: Floats) -> Floats:
@@ -163,6 +193,8 @@ class Answer:
             data["names"] = list(self.names)
         if self.width:
             data["width"] = self.width
+        if self.kinds:
+            data["kinds"] = list(self.kinds)
         return data
 
     def predicted_classes(self, scores: Floats) -> list[str | None]:
@@ -226,6 +258,16 @@ class Answer:
 
 
 PROBABILITY = Answer()
+
+
+def _first_non_probability(scores: Floats) -> float | None:
+    if scores.size > _MAX_LOOP_SIZE:
+        scores = scores[~((scores >= _MIN_PROBABILITY) & (scores <= _MAX_PROBABILITY))][:1]
+    # Most requests have one row, for which a loop is ten times as fast as NumPy.
+    for score in scores.ravel().tolist():
+        if not _MIN_PROBABILITY <= score <= _MAX_PROBABILITY:
+            return float(score)
+    return None
 
 
 def build_prediction_columns(

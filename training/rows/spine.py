@@ -178,6 +178,7 @@ def select_labeled_rows(
     if model.spine.group:
         has_label = pc.and_(has_label, pc.is_valid(spine.column(model.spine.group)))
     spine, horizon = spine.filter(has_label), model.spine.horizon
+    _check_binary_outputs(model, spine.column(LABEL))
     return repeat_for_horizons(spine, model.spine.time, horizon) if horizon else spine
 
 
@@ -228,6 +229,17 @@ def _passthrough_columns(model: CanvasModel, plans: Iterable[ServicePlan]) -> li
     return [name for name in dict.fromkeys([spine.time, *inputs, *extra_columns]) if name]
 
 
+def _check_binary_outputs(model: CanvasModel, labels: pa.ChunkedArray) -> None:
+    """Raises BadInput if the label of a probability among several outputs is neither 0 nor 1."""
+    for index, (name, kind) in enumerate(
+        zip(model.spine.labels(), model.output_kinds, strict=False)
+    ):
+        if kind == "probability":
+            values = np.unique(pc.list_element(labels, index).to_numpy())
+            if not np.isin(values, (0, 1)).all():
+                raise invalid_label_error(model, values.tolist(), name)
+
+
 def label_column(model: CanvasModel, values: Mapping[str, Any]) -> Any:
     """Builds the training label column from the label values by name.
 
@@ -235,7 +247,7 @@ def label_column(model: CanvasModel, values: Mapping[str, Any]) -> Any:
     """
     if model.answer_kind in ("classes", "retrieval", "text"):
         return values[""].cast(pa.string())
-    numbers = [labels_to_float(model, value) for value in values.values()]
+    numbers = [labels_to_float(model, value, name) for name, value in values.items()]
     if model.answer_kind != "values":
         return numbers[0]
     rows = np.column_stack([number.to_numpy(zero_copy_only=False) for number in numbers])
@@ -244,7 +256,9 @@ def label_column(model: CanvasModel, values: Mapping[str, Any]) -> Any:
     return pc.if_else(is_complete, lists.cast(pa.list_(pa.float64())), None)
 
 
-def labels_to_float(model: CanvasModel, values: pa.Array | pa.ChunkedArray) -> Any:
+def labels_to_float(
+    model: CanvasModel, values: pa.Array | pa.ChunkedArray, output: str = ""
+) -> Any:
     """Converts label values to float64; true and "yes" become 1, false and "no" become 0.
 
     Raises BadInput for other text and for values that are not numbers.
@@ -257,14 +271,23 @@ def labels_to_float(model: CanvasModel, values: pa.Array | pa.ChunkedArray) -> A
     try:
         return pc.cast(numbers, pa.float64(), safe=False)
     except pa.ArrowInvalid, pa.ArrowNotImplementedError:
-        raise invalid_label_error(model, pc.unique(values.drop_null()).to_pylist()) from None
+        raise invalid_label_error(
+            model, pc.unique(values.drop_null()).to_pylist(), output
+        ) from None
 
 
-def invalid_label_error(model: CanvasModel, values: Sequence[object]) -> BadInput:
-    """Returns the error for an unusable label, listing its distinct values."""
+def invalid_label_error(model: CanvasModel, values: Sequence[object], output: str = "") -> BadInput:
+    """Returns the error for an unusable label, or that of one ``output``, listing its values."""
     name = next(iter(model.spine.labels().values())).names()[0]
     examples = [f"{v:g}" if isinstance(v, float) else repr(v) for v in values[:_MAX_EXAMPLES]]
     ellipsis = ", …" if len(values) > _MAX_EXAMPLES else ""
+    if output:
+        hint = "Make its label a comparison, which is true or false."
+        return BadInput(
+            f"{model.family} cannot train on the label of the output {output!r}, "
+            f"which has the values {', '.join(examples)}{ellipsis}",
+            hint if isinstance(values[0], str) else f'{hint} For a number, use the kind "value".',
+        )
     if model.spine.window_labels():
         return BadInput(
             f"{model.family} cannot train on the label {model.spine.label_text()}, "

@@ -20,6 +20,7 @@ from tondo.training.scoring.metrics import (
     Outcomes,
     compute_metrics,
     compute_per_output_metrics,
+    measured_output,
     segment_outcomes,
 )
 from tondo.training.scoring.scores import CalibrationBin
@@ -41,7 +42,7 @@ class Curves:
 class Evaluation:
     """A model's metrics by split and segment, and its test curves.
 
-    ``curves`` is None unless the model predicts a probability.
+    ``curves`` is None unless the model predicts a probability, or its first output is one.
     """
 
     metrics: tuple[Metric, ...]
@@ -97,11 +98,10 @@ def evaluate(
         *segment_metrics(test_outcomes, answer, segments or {}, declared),
     ]
     rows = {k: len(split.label) for k, split in splits.items()}
-    curves = (
-        _compute_curves(name, test_outcomes.label, test_outcomes.score)
-        if answer.kind == "probability"
-        else None
-    )
+    curves = None
+    if answer.metric_kind == "probability":
+        measured_rows, _ = measured_output(test_outcomes, answer)
+        curves = _compute_curves(name, measured_rows.label, measured_rows.score)
     return Evaluation(tuple(metrics), rows, curves)
 
 

@@ -14,7 +14,7 @@ from tondo.training.definition.metrics import AnyMetric
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.rows.frame_files import Mask
-from tondo.training.scoring.metrics import Outcomes, measure
+from tondo.training.scoring.metrics import Outcomes, measure, measured_output
 
 GROUPS = 40
 MIN_GROUPS = 5
@@ -78,8 +78,8 @@ def jackknife(predictions: Predictions, metric: AnyMetric, groups: Ints) -> Jack
     if value is None or not math.isfinite(value):
         return None
     has_rows = np.bincount(groups, minlength=GROUPS) > 0
-    outcomes = predictions.outcomes
-    if (predictions.answer.kind, metric) == ("probability", "auc") and outcomes.weight is None:
+    outcomes, answer = measured_output(predictions.outcomes, predictions.answer, predictions.output)
+    if (answer.kind, metric) == ("probability", "auc") and outcomes.weight is None:
         return Jackknife(
             value, _auc_replicates(outcomes.label, outcomes.score, groups, len(has_rows)), has_rows
         )

@@ -67,6 +67,25 @@ class Outcomes:
         )
 
 
+def single_output(rows: Outcomes, answer: Answer, index: int) -> tuple[Outcomes, Answer]:
+    """Returns one target or quantile, as if the model predicted nothing else."""
+    label = rows.label[:, index] if rows.label.ndim > 1 else rows.label
+    score = rows.score[:, index] if rows.score.ndim > 1 else rows.score
+    return replace(rows, label=label, score=score), answer.output(index)
+
+
+def measured_output(
+    rows: Outcomes, answer: Answer, output: int | None = None
+) -> tuple[Outcomes, Answer]:
+    """Returns what a built-in metric measures: ``output``, or else all outputs of one kind.
+
+    No number can pool different kinds, so their first output stands for the model.
+    """
+    if answer.kinds or (output is not None and not answer.is_single):
+        return single_output(rows, answer, output or 0)
+    return rows, answer
+
+
 def segment_outcomes(rows: Outcomes, answer: Answer, indexes: Ints) -> Outcomes:
     """Returns the rows on which a segment is measured.
 
@@ -170,25 +189,21 @@ def measure(
     """Computes any metric, or returns None if it is undefined for these rows.
 
     ``output`` is the index of the only target or quantile to measure, which requires
-    ``has_output_values``. Raises MetricFailed if a user's function fails.
+    ``has_output_values``. Without it, see ``measured_output``.
+    Raises MetricFailed if a user's function fails.
     """
     if rows.weight is not None and not rows.weight.all():
         if not rows.weight.any():
             return None
         rows = rows.take(rows.weight > 0)
-    if output is not None and answer.is_single:
-        output = None
     if isinstance(metric, Metric):
         if not np.isfinite(rows.score).all():  # the model's fault, which the gates report
             return float("nan")
-        if output is None:
+        if output is None or answer.is_single:
             return compute_value(metric, answer, rows.label, rows.score, rows.weight)
         values = row_values(metric, answer, rows.label, rows.score)[:, output]
         return float(np.average(values, weights=rows.weight))
-    if output is not None:
-        label = rows.label[:, output] if rows.label.ndim > 1 else rows.label
-        rows = replace(rows, label=label, score=rows.score[:, output])
-        answer = Answer(answer.kind, (answer.names[output],))
+    rows, answer = measured_output(rows, answer, output)
     return _FORMULAS[answer.kind][metric](rows, answer)
 
 
@@ -204,6 +219,11 @@ def has_output_values(metric: AnyMetric, rows: Outcomes, answer: Answer) -> bool
     return row_values(metric, answer, rows.label[is_used], rows.score[is_used]).ndim > 1
 
 
+def is_defined_for(metric: AnyMetric, answer: Answer) -> bool:
+    """Whether a metric applies to a target or quantile, which ``answer`` describes by itself."""
+    return isinstance(metric, Metric) or metric in _FORMULAS[answer.kind]
+
+
 def output_label(answer: Answer, index: int) -> str:
     """Names a target or quantile, as its metrics are recorded."""
     return f"{'quantile' if answer.kind == 'quantiles' else 'target'}={answer.names[index]}"
@@ -211,7 +231,8 @@ def output_label(answer: Answer, index: int) -> str:
 
 def all_metrics(answer: Answer, declared: Iterable[AnyMetric]) -> list[AnyMetric]:
     """Returns the standard metrics, followed by the other ``declared`` ones."""
-    return [*{str(each): each for each in (*standard_metrics(answer.kind), *declared)}.values()]
+    metrics = *standard_metrics(answer.metric_kind), *declared
+    return [*{str(each): each for each in metrics}.values()]
 
 
 def compute_metrics(
@@ -231,8 +252,8 @@ def compute_per_output_metrics(
     rows: Outcomes, answer: Answer, declared: Iterable[AnyMetric] = ()
 ) -> Iterator[tuple[str, str, float | None]]:
     """Yields (metric name, segment, value) for each class, target or quantile."""
-    metrics = all_metrics(answer, declared) if answer.kind == "values" else []
-    metrics = [metric for metric in metrics if has_output_values(metric, rows, answer)]
+    declared = declared if answer.kind == "values" else ()
+    declared = [metric for metric in declared if has_output_values(metric, rows, answer)]
     counted = rows if rows.weight is None else rows.take(rows.weight > 0)
     for index, name in enumerate(answer.names):
         if answer.kind == "classes":
@@ -243,8 +264,11 @@ def compute_per_output_metrics(
         elif answer.kind == "quantiles":
             coverage = np.average(rows.label <= rows.parts[:, index], weights=rows.weight)
             yield "coverage", output_label(answer, index), float(coverage)
-        for metric in metrics:
-            yield str(metric), output_label(answer, index), measure(metric, rows, answer, index)
+        elif answer.kind == "values":
+            target, segment = answer.output(index), output_label(answer, index)
+            for metric in all_metrics(target, declared):
+                if is_defined_for(metric, target):
+                    yield str(metric), segment, measure(metric, rows, answer, index)
 
 
 def quantile_levels(answer: Answer) -> Floats:

@@ -19,7 +19,12 @@ if TYPE_CHECKING:
     from .service.freshness import Freshness, check_freshness
     from .service.history import HISTORY_SUFFIX, load_monitor_history, remove_segments
     from .service.input_ledger import InputHistograms, InputLedger
-    from .service.live_quality import EvaluationPeriod, known_outcomes, read_prediction_logs
+    from .service.live_quality import (
+        EvaluationPeriod,
+        has_label_type,
+        known_outcomes,
+        read_prediction_logs,
+    )
     from .service.logged_outcomes import (
         LoggedOutcomes,
         concat_outcomes,

@@ -157,6 +157,9 @@ def _check_comparison(comparison: ReplayComparison, limits: Limits) -> Iterator[
     # Differences within the tolerance can still add up to worse outcomes.
     if outcomes["result"] == "worse" or (comparison["changed"] and outcomes["metrics"]):
         yield _check_outcomes(outcomes, limits.allow_worse)
+    for output in comparison.get("other_outputs", ()):
+        if output["outcomes"]["result"] == "worse":
+            yield _check_outcomes(output["outcomes"], limits.allow_worse, f" of {output['name']}")
 
 
 def _check_limit(name: str, noun: str, count: int, total: int, limit: Limit) -> ReplayCheck:
@@ -170,17 +173,18 @@ def _check_difference(comparison: ReplayComparison, limit: float) -> ReplayCheck
         text = "--max-difference cannot be checked, because it is below --tolerance."
         return _check("max_difference", False, text)
     size = comparison["sizes"]["max"] if comparison["sizes"] else 0.0
+    size = max([size, *(output["max"] for output in comparison.get("other_outputs", ()))])
     text = f"Largest change: {format_pair(size, limit)[0]}, {'above' if size > limit else 'within'}"
     return _check("max_difference", size <= limit, f"{text} the limit of {limit:g}.")
 
 
-def _check_outcomes(outcomes: ReplayOutcomes, allow_worse: bool) -> ReplayCheck:
+def _check_outcomes(outcomes: ReplayOutcomes, allow_worse: bool, suffix: str = "") -> ReplayCheck:
     is_worse = outcomes["result"] == "worse"
     result = (
         "not measurably worse" if outcomes["result"] in ("same", "unclear") else outcomes["result"]
     )
-    text = f"The candidate is {result} on {format_count(outcomes['rows'], 'known outcome')}"
+    text = f"The candidate is {result} on {format_count(outcomes['rows'], 'known outcome')}{suffix}"
     if not is_worse:
         return _check("outcomes", True, f"{text}.")
-    suffix = ", which --allow-worse accepts." if allow_worse else "."
-    return _check_unless_allowed(text + suffix, allow_worse)
+    ending = ", which --allow-worse accepts." if allow_worse else "."
+    return _check_unless_allowed(text + ending, allow_worse)

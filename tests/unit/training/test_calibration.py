@@ -10,6 +10,8 @@ from sklearn.metrics import log_loss
 from tondo.training.checks.calibration import calibration_remarks
 from tondo.training.checks.precision import label_precision_warning
 from tondo.training.checks.target_remarks import weak_target_remarks
+from tondo.training.package.answer import Answer
+from tondo.training.scoring.metrics import Outcomes
 
 
 @pytest.mark.parametrize("offset", [-3, 0, 2])
@@ -43,6 +45,7 @@ def test_a_small_target_that_is_worse_than_a_constant_is_named():
     """The large one is predicted well, so the pooled error looks good."""
     labels = np.random.default_rng(0).normal(0, (1, 1_000), (500, 2))
     scores, means = labels * (-1, 0.9), labels.mean(axis=0)
-    [remark] = weak_target_remarks(("small", "large"), labels, scores, "a constant", means)
+    answer = Answer("values", ("small", "large"))
+    [remark] = weak_target_remarks(Outcomes(labels, scores), answer, "a constant", means)
     assert "target small" in str(remark)
     assert f"versus {labels[:, 0].std():.4g} for a constant" in str(remark)

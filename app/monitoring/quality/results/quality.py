@@ -23,6 +23,7 @@ class VersionQuality(_Start):
     label-free estimates that assume calibrated scores. ``remark`` explains why a version has no
     metrics. If only a random sample of the predictions was evaluated, ``sampled`` is its size, and
     ``labelled`` and ``pending`` count within it. ``pending`` needs a label with a declared delay.
+    With outputs of different kinds, those after the first have metrics such as ``late.auc``.
     """
 
     version: int

@@ -47,7 +47,7 @@ from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import label_values
 from tondo.training.package.answer import PREDICTION, PROBABILITY, SCALAR_KINDS, Answer
 from tondo.training.rows.weights import is_valid_weight
-from tondo.training.scoring.metrics import Outcomes, compute_metrics
+from tondo.training.scoring.metrics import Outcomes, compute_metrics, single_output
 from tondo.training.scoring.scores import expected_metrics, is_calibrated
 
 _LOG_COLUMNS = ["request_id", "row", "version", "at", "entities", "request", PREDICTION]
@@ -182,13 +182,18 @@ def known_outcomes(
             )
 
 
+def has_label_type(model: CanvasModel, answer: Answer) -> bool:
+    """Whether a version's predictions can be measured against the model's labels."""
+    return answer.kind == model.answer_kind != "retrieval" and answer.kinds == model.output_kinds
+
+
 def _output_type(platform: MetadataStores, model: CanvasModel, version: int) -> Answer | None:
     """Returns a version's output type, or None if it is incompatible with the model's labels."""
     with platform.gallery() as gallery:
         package = load_version_package(platform.artifacts(), gallery, (model.family, version))
     if package is not None:
         output_type = package.manifest.answer
-        return output_type if output_type.kind == model.answer_kind != "retrieval" else None
+        return output_type if has_label_type(model, output_type) else None
     return Answer(model.answer_kind) if model.answer_kind in SCALAR_KINDS else None
 
 
@@ -255,7 +260,11 @@ def _measure_versions(
 def _compute_metrics(model: CanvasModel, rows: Outcomes, answer: Answer) -> dict[str, float | None]:
     if model.candidates:
         return {name: formula(rows, answer) for name, formula in RETURNED_ITEM_METRICS.items()}
-    return compute_metrics(rows, answer, model.declared_metrics)
+    metrics = compute_metrics(rows, answer, model.declared_metrics)
+    for index in range(1, len(answer.kinds)):  # the overall metrics are the first output's
+        for name, value in compute_metrics(*single_output(rows, answer, index)).items():
+            metrics[f"{answer.names[index]}.{name}"] = value
+    return metrics
 
 
 def _to_outcomes(log: pa.Table, labels: pa.ChunkedArray, output_type: Answer) -> Outcomes:

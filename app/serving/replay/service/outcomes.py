@@ -17,6 +17,7 @@ from tondo.app.monitoring.quality import (
     REQUEST_ID_COLUMN,
     LoggedOutcomes,
     describe_outcomes,
+    has_label_type,
     join_outcomes,
     label_mismatch,
     load_live_model,
@@ -81,7 +82,7 @@ class ReplayOutcomeReader:
     def read(self, parts: Sequence[LogPart]) -> Generator[LoggedOutcomes | None]:
         """Yields the outcomes of each of the parts, which share a plan, or None if it has none."""
         model, package = self._model, parts[0].package
-        if model and package.manifest.answer.kind == model.answer_kind != "retrieval":
+        if model and has_label_type(model, package.manifest.answer):
             mismatch = cache(partial(label_mismatch, self._platform, model))
             requests = (_request_rows(model, part) for part in parts)
             results = join_outcomes(
