@@ -18,9 +18,13 @@ from tondo.training.gates.naive import check_against_rules
 from tondo.training.gates.promotion import Decision, Hold, MetricValues, Promote, decide
 from tondo.training.package.arrays import Floats, Ints, Matrix
 from tondo.training.package.child import with_retries
+from tondo.training.package.columns import compute_column, output_types
+from tondo.training.package.own_code.values import column_kinds
 from tondo.training.results import NaiveScore
 from tondo.training.run_inputs import RunInputs
+from tondo.training.scoring.evaluation import outcomes
 from tondo.training.scoring.joined_segments import join_segments
+from tondo.training.scoring.metrics import measure
 from tondo.training.scoring.segments import segment_rows
 
 
@@ -66,11 +70,12 @@ def judge(model: CanvasModel, inputs: RunInputs, dataset: Dataset, scores: Score
         scores.metrics,
         gates=model.gates,
         primary=model.metric,
-        unfit=_missing_features_problem(dataset)
+        unfit=_missing_features_problem(model, dataset)
         or describe_test_overlap(model.parameters, dataset, model.spine.time),
         most_lost=inputs.most_lost,
         metrics=model.metrics,
         worse_part=comparison.worse_part,
+        calibration_errors=_calibration_errors(dataset, scores.test),
     )
     alone = apply_gates(None)
     decision = apply_gates(
@@ -96,6 +101,12 @@ def judge(model: CanvasModel, inputs: RunInputs, dataset: Dataset, scores: Score
     return Verdict(decision, alone, comparison, naive_check.best, bool(uselessness), (*remarks,))
 
 
+def _calibration_errors(dataset: Dataset, scores: Floats) -> MetricValues:
+    answer, rows = dataset.answer, outcomes(dataset.test, scores)
+    indexes = answer.probability_outputs if np.isfinite(scores).all() else []
+    return {answer.names[i]: measure("calibration_error", rows, answer, i) for i in indexes}
+
+
 def _compare(model: CanvasModel, inputs: RunInputs, dataset: Dataset, scores: Scores) -> Comparison:
     if inputs.champion is None:
         return Comparison()
@@ -117,10 +128,21 @@ def _compare(model: CanvasModel, inputs: RunInputs, dataset: Dataset, scores: Sc
     )
 
 
-def _missing_features_problem(dataset: Dataset) -> str:
+def _missing_features_problem(model: CanvasModel, dataset: Dataset) -> str:
     """Returns a message if all features are missing throughout any split; else ""."""
+    # The matrix has NaN for free text, which a class from a train step receives as it is.
+    schema = output_types(dataset.plan)
+    columns = dataset.inputs if model.train else dataset.columns
+    kinds = column_kinds(dataset.plan, columns)
+    texts = [column.expr for column in columns if kinds[column.name] == "text"]
     empty_splits = [
-        name for name, split in dataset.splits().items() if _is_all_missing(split.matrix)
+        name
+        for name, split in dataset.splits().items()
+        if _is_all_missing(split.matrix)
+        and all(
+            compute_column(text, schema, split.table).null_count == len(split.table)
+            for text in texts
+        )
     ]
     return (
         f"all features are missing in all rows for {', '.join(empty_splits)}"
