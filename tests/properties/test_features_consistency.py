@@ -104,7 +104,7 @@ def test_what_is_right_at_its_position_passes(
     assert found.rows == len(asked)
     parts = report(history, asked, most)
     assert parts.gaps.tolist() == found.gaps.tolist()
-    assert replace(parts, gaps=found.gaps) == found
+    assert replace(parts, gaps=None) == replace(found, gaps=None)
     rows = logged(history.plan, *map(list, zip(*asked, strict=True)))
     joined = join_table(history.plan, history.lake, rows.spine, time_column=REQUEST_TIME_COLUMN)
     assert parts.at_time == tuple(compare_column(n, rows, joined[n]) for n in rows.values)
