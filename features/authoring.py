@@ -6,12 +6,14 @@ load as the plain classes, which Tondo's own code uses, and compare equal to the
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, Self
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Self
 
 from tondo.features.definitions import labels, sources, views
 from tondo.features.definitions.creations import collect_creations
 from tondo.features.definitions.hints import reject_frame
+from tondo.features.definitions.key_mappings import KeyMapping
+from tondo.features.language.event_sequences import EventSequence
 from tondo.features.values.checks import check_type
 
 
@@ -94,7 +96,8 @@ class FeatureView(views.FeatureView):
         entity: The entity that the features describe.
         source: The source of the events.
         features: Aggregations and derived expressions by name, such as
-            ``{"spend_7d": sum(col("amount")).over(days(7))}``.
+            ``{"spend_7d": sum(col("amount")).over(days(7))}``. A ``last_events`` becomes one
+            feature per column.
         ttl: The maximum age of features that have no window, as a duration.
         hop: A duration that overrides the default hop of all windows. It must not exceed the
             shortest window's default hop.
@@ -103,6 +106,24 @@ class FeatureView(views.FeatureView):
     """
 
     __slots__ = ()
+
+    if TYPE_CHECKING:  # the argument can have event sequences, which the attribute never has
+
+        def __init__(
+            self,
+            name: str,
+            *,
+            entity: sources.Entity,
+            source: sources.Source,
+            features: Mapping[str, views.Feature | EventSequence],
+            owner: str = "",
+            ttl: int | None = None,
+            hop: int | None = None,
+            description: str = "",
+            tags: Sequence[str] = (),
+            deprecated: str = "",
+            key: KeyMapping = ...,
+        ) -> None: ...
 
     def test(
         self, rows: Any, at: Any, key: Any = None, request: Any = None, *, times: str | None = None

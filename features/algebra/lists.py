@@ -27,8 +27,13 @@ _NULL_CODE, _NAN_CODE = 0, 1
 _NULLABLE_INT = np.dtype([("valid", "u1"), ("number", ">u8")])
 _STRING_TAG, _NULL_TAG, _ESCAPED_ZERO_BYTE, _STRING_TERMINATOR = b"\2", b"\1", b"\0\xff", b"\0\1"
 """The first byte of a string and of a null, an escaped zero byte, and the end of an element."""
-_FIELD_PATTERNS = {"float": b".{8}", "str": b"(?>.*?" + _STRING_TERMINATOR + b")"}
-_INT_PATTERN = b".{9}"
+_INT_PATTERN = b"(%b.{9})"
+_FIELD_PATTERNS = {"float": b"(%b.{8})", "str": b"(?>(%b.*?)" + _STRING_TERMINATOR + b")"}
+"""Each matches one field of a record. ``%b`` decides whether the group captures it."""
+_NULL_INT, _INT_BIAS = bytes(9), (1 << 64) + (1 << 63)
+"""A packed integer, with its leading byte, is the integer plus this bias."""
+_NULL_FLOAT, _FLOAT = _NULL_CODE.to_bytes(8), struct.Struct(">d")
+_INVERTED_BYTES = bytes(range(255, -1, -1))
 _BYTES = pa.large_binary()
 
 
@@ -66,11 +71,13 @@ def pack_record(values: Sequence[Any], dtypes: Sequence[DType]) -> bytes:
 
 def get_field_decoder(dtypes: Sequence[DType], position: int) -> Callable[[bytes], list[Any]]:
     """Returns a function that reads one field from each of some concatenated records."""
-    patterns = [_FIELD_PATTERNS.get(dtype, _INT_PATTERN) for dtype in dtypes]
-    patterns[position] = b"(" + patterns[position] + b")"
+    patterns = [
+        _FIELD_PATTERNS.get(dtype, _INT_PATTERN) % (b"" if index == position else b"?:")
+        for index, dtype in enumerate(dtypes)
+    ]
     find_fields = re.compile(b"".join(patterns), re.DOTALL).findall
-    decode = get_list_decoder(f"list<{dtypes[position]}>")
-    return lambda records: decode(b"".join(find_fields(records)))
+    decode = _FIELD_DECODERS.get(dtypes[position], _unpack_int_fields)
+    return lambda records: decode(find_fields(records))
 
 
 def get_list_decoder(dtype: DType) -> Callable[[bytes], list[Any]]:
@@ -93,10 +100,10 @@ def _pack_field(value: Any, dtype: DType) -> bytes:
     if dtype == "str":
         return _pack_string(value)
     if dtype != "float":
-        return bytes(9) if value is None else b"\1" + (value + (1 << 63)).to_bytes(8)
+        return _NULL_INT if value is None else (value + _INT_BIAS).to_bytes(9)
     if value is None or value != value:
         return (_NULL_CODE if value is None else _NAN_CODE).to_bytes(8)
-    bits = int.from_bytes(struct.pack(">d", value + 0.0))
+    bits = int.from_bytes(_FLOAT.pack(value + 0.0))
     return (bits ^ ((1 << 64) - 1 if bits >> 63 else 1 << 63)).to_bytes(8)
 
 
@@ -107,10 +114,13 @@ def _pack_string(text: str | None) -> bytes:
 
 
 def _unpack_strings(data: bytes) -> list[Any]:
-    encoded_strings = data.split(_STRING_TERMINATOR)[:-1]
+    return _unpack_string_fields(data.split(_STRING_TERMINATOR)[:-1])
+
+
+def _unpack_string_fields(fields: list[bytes]) -> list[Any]:
     return [
         None if text == _NULL_TAG else text[1:].replace(_ESCAPED_ZERO_BYTE, b"\0").decode()
-        for text in encoded_strings
+        for text in fields
     ]
 
 
@@ -159,6 +169,29 @@ def _unpack_bools(data: bytes) -> list[Any]:
     return [None if number is None else bool(number) for number in _unpack_ints(data)]
 
 
+# A request decodes only a few records, for which NumPy's fixed cost would dominate.
+def _unpack_float_fields(fields: list[bytes]) -> list[Any]:
+    return [
+        -_FLOAT.unpack(field)[0]
+        if field[0] >> 7
+        else (None if field == _NULL_FLOAT else _FLOAT.unpack(field.translate(_INVERTED_BYTES))[0])
+        for field in fields
+    ]
+
+
+def _unpack_int_fields(fields: list[bytes]) -> list[Any]:
+    return [int.from_bytes(field) - _INT_BIAS if field[0] else None for field in fields]
+
+
+def _unpack_bool_fields(fields: list[bytes]) -> list[Any]:
+    return [field[-1] == 1 if field[0] else None for field in fields]
+
+
+_FIELD_DECODERS: dict[DType, Callable[[list[bytes]], list[Any]]] = {
+    "bool": _unpack_bool_fields,
+    "float": _unpack_float_fields,
+    "str": _unpack_string_fields,
+}
 _DECODERS_BY_DTYPE: dict[DType, Callable[[bytes], list[Any]]] = {
     "list<bool>": _unpack_bools,
     "list<float>": _unpack_floats,

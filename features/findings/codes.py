@@ -106,6 +106,7 @@ WARNINGS = {
         "library-version": "A model was saved by another version of its library.",
         "narrowed-rows": "A version was trained and tested without rows that the champion had.",
         "not-cached": "A step cannot be cached, or its cached output is damaged.",
+        "not-exported": "A network has no ONNX form, so it is served in a slower process.",
         "personal-data": "Prompts have personal data, which a route would replace.",
         "precision-loss": "Rounding to the model's number type changes inputs or labels.",
         "request-change": "A version would refuse the requests that the champion gets.",

@@ -1,8 +1,9 @@
-"""Packed lists sort like the lists, and can be unpacked without loss."""
+"""Packed lists and records sort like their elements, and can be unpacked without loss."""
 
 from __future__ import annotations
 
 import math
+from itertools import product
 from typing import Any
 
 import pyarrow as pa
@@ -10,7 +11,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.features.algebra.lists import get_list_decoder, pack_lists
+from tondo.features.algebra.lists import (
+    get_field_decoder,
+    get_list_decoder,
+    pack_lists,
+    pack_record,
+    to_sortable_array,
+)
 from tondo.features.values.dtypes import to_arrow
 
 INT64 = st.integers(-(2**63), 2**63 - 1)
@@ -48,6 +55,26 @@ def test_packed_lists_are_in_the_order_of_the_lists(item: str, data: st.DataObje
         for others, other in known:
             assert (form < other) == (rank(values) < rank(others))
             assert (form == other) == (rank(values) == rank(others))
+
+
+@given(dtypes=st.lists(st.sampled_from(sorted(ITEMS)), min_size=1, max_size=4), data=st.data())
+def test_packed_records_are_in_the_order_of_their_fields(
+    dtypes: list[str], data: st.DataObject
+) -> None:
+    """Columns and single records give the same bytes, from which each field can be read."""
+    record = st.tuples(*(st.none() | ITEMS[dtype] for dtype in dtypes))
+    records = data.draw(st.lists(record, min_size=2, max_size=8))
+    record_type = pa.struct([(str(i), to_arrow(dtype)) for i, dtype in enumerate(dtypes)])
+    forms = to_sortable_array(pa.array(records, record_type).slice(1)).to_pylist()
+    records = [[_positive(value) for value in each] for each in records[1:]]
+    assert forms == [pack_record(each, dtypes) for each in records]
+    for position in range(len(dtypes)):
+        fields = get_field_decoder(dtypes, position)(b"".join(forms))
+        assert repr(fields) == repr([each[position] for each in records])
+    for (left, left_form), (right, right_form) in product(
+        zip(records, forms, strict=True), repeat=2
+    ):
+        assert (left_form < right_form) == (rank(left) < rank(right))
 
 
 def _positive(value: Any) -> Any:

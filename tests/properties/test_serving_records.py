@@ -27,6 +27,9 @@ VALUES = {
     "str": TEXTS,
     "time": TIMES,
     "list<float>": st.lists(st.none() | st.floats(allow_nan=False), max_size=3),
+    "list<str>": st.lists(st.none() | TEXTS, max_size=3),
+    "list<int>": st.lists(st.none() | INTS, max_size=3),
+    "list<bool>": st.lists(st.none() | st.booleans(), max_size=3),
     "map<str,int>": st.dictionaries(TEXTS, INTS, max_size=3),
 }
 PLAN = RequestShape(

@@ -72,7 +72,8 @@ class OutputDefinitions:
     def max_length(self, expr: Expr) -> int:
         """Returns a list's maximum length, or 0 if it must be taken from the data."""
         is_alias = isinstance(expr, Col) and isinstance(self._features.get(expr.name), Col)
-        if is_alias and isinstance(self._resolve(expr), Aggregation):
+        feature = self._resolve(expr)
+        if is_alias and isinstance(feature, Aggregation) and not feature.event_columns:
             return 0  # as in earlier releases, whose models must rebuild with the same inputs
         return self._length_bound(expr)
 

@@ -164,6 +164,7 @@ def every_aggregation() -> list[f.Aggregation]:
         f.count().by(f.col("at")),
         f.median(x),
         f.quantile(n, 0.9).by("s"),
+        f.last_events(["n"], k=2)["n"],
     ]
 
 

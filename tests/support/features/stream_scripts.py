@@ -13,7 +13,17 @@ from hypothesis import strategies as st
 
 from tests.support.crashes import Crash, Fuse
 from tests.support.features.memory_log import MemoryLog
-from tondo.features import Entity, FeatureView, Source, col, count, distinct, last, mean
+from tondo.features import (
+    Entity,
+    FeatureView,
+    Source,
+    col,
+    count,
+    distinct,
+    last,
+    last_events,
+    mean,
+)
 from tondo.features import sum as total
 from tondo.features.batch.view_test import events_table
 from tondo.features.durations import Duration
@@ -56,10 +66,11 @@ def views(made: Source) -> tuple[FeatureView, FeatureView]:
         "count": count(), "mean_w": mean(x).over(6_000), "last": last(x), "sum_n": total(n),
         "last_2": last(n, k=2).over(24_000), "kinds": distinct(n).over(12_000),
         "vector": last(col("vector")), "vector_w": last(col("vector")).over(24_000),
+        "events": last_events(["x", "n"], k=3),
     })  # fmt: skip
     two = FeatureView("two", entity=entity, source=made, hop=70, features={
         "by_n": mean(x).over(24_000).by("n"), "fails": total(n * 2).over(24_000),
-        "some": count().where(x > 0),
+        "some": count().where(x > 0), "events_w": last_events(["id", "x"], k=2).over(12_000),
     })  # fmt: skip
     return one, two
 
