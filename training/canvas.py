@@ -705,9 +705,7 @@ class CanvasModel:
             elif name == "top_k" and self.answer_kind in RANKED_KINDS:  # LightGBM has one too
                 cutoffs = value if isinstance(value, list | tuple) else str(value).split(",")
                 changes[name] = tuple(_parse_int(name, str(k)) for k in cutoffs)
-            elif name == "offset" and self._has_offset_setting:
-                changes[name] = ",".join(_parse_names(value))
-            elif name == "start_from":
+            elif (name == "offset" and self._has_offset_setting) or name == "start_from":
                 changes[name] = ",".join(_parse_names(value))
             elif name in _FIT_SETTINGS:
                 changes[name] = value

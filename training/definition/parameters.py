@@ -18,6 +18,7 @@ from tondo.training.package.child import run_in_subprocess, with_retries
 from tondo.training.trainers.settings import (
     NETWORK_DEFAULTS,
     parameters_at_round,
+    resolve_module_settings,
     resolve_network_settings,
 )
 
@@ -36,7 +37,9 @@ def check_parameters(model: CanvasModel, cache: StepCache | None = None) -> None
         return
     if model.framework == "language":
         language_settings(model.family, model.parameters)
-    if model.framework in NETWORK_DEFAULTS:
+    if model.module is not None:
+        resolve_module_settings(model.family, model.module, model.parameters)
+    elif model.framework in NETWORK_DEFAULTS:
         _check_towers(
             model, resolve_network_settings(model.family, model.framework, model.parameters)
         )

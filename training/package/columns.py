@@ -9,6 +9,7 @@ A map becomes a list with one item for each of its most frequent keys in the tra
 
 from __future__ import annotations
 
+import itertools
 import operator
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -38,6 +39,7 @@ from tondo.features.system.extras import install_hint
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
 from tondo.training.package.arrays import Floats, Matrix
+from tondo.training.package.binary import decode_binary
 from tondo.training.package.conversions import Conversion
 from tondo.training.package.output_definitions import (
     OutputDefinitions,
@@ -203,21 +205,25 @@ def category_sizes(columns: Sequence[MatrixColumn]) -> tuple[int, ...]:
 
 
 def category_codes(columns: Sequence[MatrixColumn]) -> dict[str, dict[str, int]]:
-    """Returns a mapping from string to code for each categorical column."""
-    return {
-        column.name: {text: code for code, text in enumerate(column.categories)}
-        for column in columns
-        if column.categories is not None
-    }
+    """Returns a mapping from string to code for each categorical input."""
+    codebooks = ((each, _codebook(each)) for each in columns if each.categories is not None)
+    return {name: codes for column, codes in codebooks for name in input_names([column])}
+
+
+def _codebook(column: MatrixColumn) -> dict[str, int]:
+    return {text: code for code, text in enumerate(column.categories or ())}
 
 
 def text_encoders(columns: Sequence[MatrixColumn]) -> dict[str, TextEncoder]:
-    """Returns a function for each tokenized column that converts strings to matrix inputs."""
+    """Returns a function from strings to inputs for each column, if all are text or binary."""
 
     def build_encoder(column: MatrixColumn) -> TextEncoder:
-        return lambda texts: narrowed(_encode_column(column, pa.array(texts, pa.string())))
+        return lambda texts: narrowed(
+            _encode_column(column, pa.array(texts, pa.string()), BadInput)
+        )
 
-    return {column.name: build_encoder(column) for column in columns if column.tokenizer}
+    is_text_model = all(column.expands_text for column in columns)
+    return {column.name: build_encoder(column) for column in columns if is_text_model}
 
 
 def string_output_categories(columns: Sequence[MatrixColumn]) -> dict[str, tuple[str, ...]]:
@@ -225,7 +231,7 @@ def string_output_categories(columns: Sequence[MatrixColumn]) -> dict[str, tuple
     return {
         column.expr.name: column.categories
         for column in columns
-        if column.categories is not None and isinstance(column.expr, Col)
+        if column.categories is not None and column.length is None and isinstance(column.expr, Col)
     }
 
 
@@ -245,15 +251,23 @@ def output_types(plan: ServicePlan) -> dict[str, DType]:
 
 def compile_rows(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareRows:
     """Compiles a function that converts rows of service outputs to an input matrix."""
-    has_lists = any(column.length is not None for column in columns)
+    return compile_row_converter(
+        plan, columns, compile_encoder(columns, error_types(plan, columns))
+    )
+
+
+def compile_encoder(
+    columns: Sequence[MatrixColumn], error_classes: Sequence[type[FeatureError]]
+) -> PrepareRows:
+    """Compiles a function that converts rows of the columns' values to an input matrix."""
     to_matrix: PrepareRows = matrix_from_rows
     if matrix_dtype(columns) == "float64":
         to_matrix = partial(np.array, dtype="float64")
-    if has_lists:
-        to_matrix = _with_flat_lists(plan, columns, to_matrix)
-    if any(column.categories is not None or column.tokenizer for column in columns):
-        to_matrix = _with_encoding(columns, to_matrix)
-    return compile_row_converter(plan, columns, to_matrix)
+    if any(column.length is not None for column in columns):
+        to_matrix = _with_flat_lists(columns, error_classes, to_matrix)
+    if any(column.categories is not None or column.expands_text for column in columns):
+        to_matrix = _with_encoding(columns, error_classes, to_matrix)
+    return to_matrix
 
 
 def compile_row_converter(
@@ -319,9 +333,9 @@ def _build_columns(
             if column := _map_column(plan, name, expr, train_rows, map_keys or DEFAULT_MAP_KEYS):
                 input_columns.append(column)
             continue
-        length = _max_list_length(plan, expr, rows) if dtype in LIST_DTYPES else None
-        categories = None
-        if dtype == STRING_DTYPE:
+        is_list = dtype in (*LIST_DTYPES, STRING_LIST_DTYPE)
+        length, categories = _max_list_length(plan, expr, rows) if is_list else None, None
+        if dtype in (STRING_DTYPE, STRING_LIST_DTYPE):
             strings = None if train_rows is None else compute_column(expr, schema, train_rows)
             categories = () if strings is None else frequent_strings(strings, max_categories)
         if length != 0 or rows is None:
@@ -337,8 +351,9 @@ def compute_column(expr: Expr, schema: Mapping[str, DType], rows: pa.Table) -> p
 
 
 def frequent_strings(values: pa.Array, limit: int) -> tuple[str, ...]:
-    """Returns the strings that occur more than once, most frequent first."""
-    counts = pc.value_counts(values.drop_null())
+    """Returns the strings, or items of lists, that occur more than once, most frequent first."""
+    strings = pc.list_flatten(values) if pa.types.is_nested(values.type) else values
+    counts = pc.value_counts(strings.drop_null())
     pairs = zip(counts.field("counts").to_pylist(), counts.field("values").to_pylist(), strict=True)
     ranking = sorted((-count, text) for count, text in pairs if count >= _MIN_CATEGORY_ROWS)
     return tuple(text for _, text in ranking[:limit])
@@ -384,7 +399,7 @@ def _validate_column(name: str, expr: Expr, schema: Mapping[str, DType], service
                 did_you_mean(output, schema, "outputs"),
             )
     dtype = infer_dtype(expr, schema)
-    if dtype not in (*NUMERIC_DTYPES, STRING_DTYPE, *LIST_DTYPES, *MAP_DTYPES):
+    if dtype not in (*NUMERIC_DTYPES, STRING_DTYPE, STRING_LIST_DTYPE, *LIST_DTYPES, *MAP_DTYPES):
         raise DefinitionError(
             f"{subject} has type {dtype}, which a model cannot read",
             "Convert the value to a number with a comparison, hash_bucket(), length() or cast(). "
@@ -407,14 +422,22 @@ def _compile_row_evaluator(
     plan: ServicePlan, columns: Sequence[MatrixColumn], to_matrix: PrepareRows
 ) -> PrepareRows:
     schema = output_types(plan)
-    evaluators = [_null_on_error(compile_row(column.expr, schema)) for column in columns]
     names = tuple(schema)
+    computed = [column.expr for column in columns if not isinstance(column.expr, Col)]
+    evaluators = [_null_on_error(compile_row(expr, schema)) for expr in computed]
+    # The computed values follow the service's outputs, and the columns are picked from both.
+    positions = itertools.count(len(names))
+    indexes = [
+        names.index(column.expr.name) if isinstance(column.expr, Col) else next(positions)
+        for column in columns
+    ]
+    select = _compile_row_selector(indexes, len(names) + len(computed), to_matrix)
 
-    def prepare(rows: Sequence[RowValues]) -> Matrix:
-        records = (dict(zip(names, row, strict=True)) for row in rows)
-        return to_matrix([[evaluate(row) for evaluate in evaluators] for row in records])
+    def extend(row: RowValues) -> RowValues:
+        record = dict(zip(names, row, strict=True))
+        return [*row, *[evaluate(record) for evaluate in evaluators]]
 
-    return prepare
+    return lambda rows: select([extend(row) for row in rows])
 
 
 def _null_on_error(
@@ -439,19 +462,16 @@ def matrix_from_rows(rows: Sequence[RowValues]) -> Matrix:
     return narrowed(np.array(rows, dtype=np.float64))
 
 
-def _with_encoding(columns: Sequence[MatrixColumn], to_matrix: PrepareRows) -> PrepareRows:
-    """Wraps ``to_matrix`` to replace strings with category codes or tokens first."""
-    codebooks = category_codes(columns)
-    encoders: list[tuple[int, Callable[[Any], object]]]
+def _with_encoding(
+    columns: Sequence[MatrixColumn],
+    error_classes: Sequence[type[FeatureError]],
+    to_matrix: PrepareRows,
+) -> PrepareRows:
+    """Wraps ``to_matrix`` to replace strings with category codes, tokens or bytes first."""
     encoders = [
-        (i, category_encoder(codebooks[column.name]))
-        for i, column in enumerate(columns)
-        if column.name in codebooks
-    ]
-    encoders += [
-        (i, load_tokenizer(column.tokenizer, column.length or 0))
-        for i, column in enumerate(columns)
-        if column.tokenizer
+        (index, _value_encoder(column, error_classes[index]))
+        for index, column in enumerate(columns)
+        if column.categories is not None or column.expands_text
     ]
 
     def prepare(rows: Sequence[RowValues]) -> Matrix:
@@ -462,6 +482,29 @@ def _with_encoding(columns: Sequence[MatrixColumn], to_matrix: PrepareRows) -> P
         return to_matrix(encoded_rows)
 
     return prepare
+
+
+def _value_encoder(column: MatrixColumn, error_class: type[FeatureError]) -> Callable[[Any], Any]:
+    """Returns a function from a column's string, or list of strings, to numbers."""
+    if column.tokenizer:
+        return load_tokenizer(column.tokenizer, column.length or 0)
+    if column.binary:
+        return partial(_decode_binary, column, error_class)
+    encode = category_encoder(_codebook(column))
+    return encode if column.length is None else lambda items: items and [*map(encode, items)]
+
+
+def _decode_binary(
+    column: MatrixColumn, error_class: type[FeatureError], text: str | None
+) -> list[int] | None:
+    try:
+        return decode_binary(text, column.binary or ()) if text else None
+    except ValueError as error:
+        raise error_class(
+            f"a value of {column.name!r} {error}",
+            "Encode the whole file with base64, without a prefix such as data:. "
+            "Use null for a missing one.",
+        ) from None
 
 
 def category_encoder(codes: Mapping[str, int]) -> Callable[[Any], float | None]:
@@ -508,10 +551,10 @@ def error_types(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> list[type
 
 
 def _with_flat_lists(
-    plan: ServicePlan, columns: Sequence[MatrixColumn], to_matrix: PrepareRows
+    columns: Sequence[MatrixColumn],
+    error_classes: Sequence[type[FeatureError]],
+    to_matrix: PrepareRows,
 ) -> PrepareRows:
-    error_classes = error_types(plan, columns)
-
     def flatten_row(row: Sequence[Any]) -> list[object]:
         inputs = []
         for column, error, value in zip(columns, error_classes, row, strict=True):
@@ -534,19 +577,22 @@ def _encode_categories(values: Any, categories: tuple[str, ...]) -> Any:
     return pc.if_else(is_other, pa.scalar(len(categories) - 1, codes.type), codes)
 
 
-def _encode_column(column: MatrixColumn, values: pa.Array) -> Floats:
+def _encode_column(
+    column: MatrixColumn, values: pa.Array, error_class: type[FeatureError] = DamagedData
+) -> Floats:
     """Encodes a column as an array of shape (rows, inputs), padding short lists with NaN."""
+    if column.expands_text:
+        encode = _value_encoder(column, error_class)
+        values = pa.array(map(encode, values.to_pylist()), pa.list_(pa.int32()))
+    items = values if column.length is None else values.flatten()
     if column.categories is not None:
-        values = _encode_categories(values, column.categories)
-    if column.tokenizer:
-        tokenize = load_tokenizer(column.tokenizer, column.length or 0)
-        values = pa.array(map(tokenize, values.to_pylist()), pa.list_(pa.int32()))
+        items = _encode_categories(items, column.categories)
     if column.length is None:
-        return as_floats(values)[:, None]
+        return as_floats(items)[:, None]
     lengths = np.asarray(values.value_lengths().fill_null(0))
     _check_length(column, int(lengths.max(initial=0)))
     inputs = np.full((len(values), column.length), np.nan)
-    inputs[np.arange(column.length) < lengths[:, None]] = as_floats(values.flatten())
+    inputs[np.arange(column.length) < lengths[:, None]] = as_floats(items)
     return inputs
 
 

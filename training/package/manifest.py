@@ -202,11 +202,11 @@ def _parse_columns(text: bytes) -> tuple[MatrixColumn, ...]:
         for name, entry in dict(entries).items()
     }
     return tuple(
-        replace(_parse_column(*column), conversion=conversions.get(column[0])) for column in columns
+        replace(parse_column(*column), conversion=conversions.get(column[0])) for column in columns
     )
 
 
-def _parse_column(
+def parse_column(
     name: str,
     expr: Any,
     length: int | None = None,
@@ -214,6 +214,7 @@ def _parse_column(
     tokenizer: str | None = None,
     binary: list[int] | None = None,
 ) -> MatrixColumn:
+    """Parses the items of a result of ``serialize_column``."""
     category_names = None if categories is None else tuple(categories)
     shape = None if binary is None else tuple(binary)
     return MatrixColumn(name, from_data(expr), length, category_names, tokenizer, binary=shape)

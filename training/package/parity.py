@@ -88,6 +88,8 @@ def check_parity(
     expected: Floats | None,
     answer: Answer = PROBABILITY,
     runtime: Runtime | None = None,
+    *,
+    is_own_network: bool = False,
 ) -> Parity:
     """Checks that an unconverted model reproduces the scores computed in training.
 
@@ -96,8 +98,9 @@ def check_parity(
     if expected is None:
         return Parity(kind, 0, None, "the trainer's scores are not known")
     scores = (runtime or open_runtime(kind, folder, answer)).predict(rows)
-    max_difference = max_score_difference(answer.sort_quantiles(expected), scores)
-    if max_difference > (FLOAT32_TOLERANCE if kind == "onnx" else TOLERANCE):
+    compare = spread_difference if is_own_network else max_score_difference
+    max_difference = compare(answer.sort_quantiles(expected), scores)
+    if max_difference > (FLOAT32_TOLERANCE if kind == "onnx" or is_own_network else TOLERANCE):
         raise DamagedData(
             f"the saved {kind} model's scores differ from the trainer's by {max_difference:.2g}",
             "Check that all parts of the model are saved.",
@@ -117,6 +120,15 @@ def max_score_difference(a: Floats, b: Floats, transform: str = "none") -> float
     if transform == "exp":
         size *= np.maximum(1.0, np.log(size))
     return float(np.max(np.abs(a - b) / size, initial=0.0))
+
+
+def spread_difference(a: Floats, b: Floats) -> float:
+    """Like ``max_score_difference``, but also relative to the standard deviation of each output.
+
+    A network adds up terms of that size, so a score near 0 has the same rounding error as any.
+    """
+    spread = np.maximum(1.0, a.std(axis=0)) if a.shape == b.shape and np.isfinite(a).all() else 1.0
+    return max_score_difference(a / spread, b / spread)
 
 
 def with_edge_cases(samples: Matrix, categories: Sequence[int] = (), count: int = 0) -> Matrix:

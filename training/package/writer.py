@@ -109,5 +109,11 @@ def _select_runtime(
         return parity, with_retries(lambda: open_runtime(parity.served, folder, output_spec))
     runtime = with_retries(lambda: open_runtime(kind, folder, output_spec))
     return check_parity(
-        folder, kind, content.score_rows, content.expected, output_spec, runtime
+        folder,
+        kind,
+        content.score_rows,
+        content.expected,
+        output_spec,
+        runtime,
+        is_own_network=bool(content.weights),
     ), runtime

@@ -5,19 +5,20 @@ Spilled rows are memory-mapped from an anonymous file, which is freed even if th
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import chain
 
 import numpy as np
 
 from tondo.training.dataset import PART_VALUES, TrainingRows, concat_rows
-from tondo.training.package.arrays import Matrix
+from tondo.training.package.arrays import Floats, Ints, Matrix
 from tondo.training.package.columns import CATEGORY_DROPOUT
 from tondo.training.package.operating_system import usable_memory_bytes
 from tondo.training.rows.spilling import collect_array, release_freed_memory, spill_file
 from tondo.training.trainers.port import TrainingJob
 
+_CHUNK_VALUES = 1 << 17
 _MEMORY_DIVISOR = 8
 """A matrix spills to disk if it needs more than 1/n of the memory.
 
@@ -64,6 +65,33 @@ def is_on_disk(matrix: Matrix) -> bool:
 def rows_per_chunk(matrix: Matrix) -> int:
     """Returns the chunk size in rows. An in-memory matrix is processed as a single chunk."""
     return max(1, PART_VALUES // matrix.shape[1] if is_on_disk(matrix) else len(matrix))
+
+
+def float_chunks(matrix: Matrix) -> Iterator[Floats]:
+    """Yields the rows as float64, a bounded number at a time."""
+    step = max(1, _CHUNK_VALUES // matrix.shape[1])
+    for start in range(0, len(matrix), step):
+        yield matrix[start : start + step].astype(np.float64)
+
+
+def column_scales(matrix: Matrix, pools: Ints | None = None) -> tuple[Floats, Floats]:
+    """Returns each column's mean and standard deviation, which is 1 for a constant.
+
+    Columns with the same number in ``pools`` are measured together.
+    """
+    pool = np.arange(matrix.shape[1]) if pools is None else pools
+
+    def compute_mean(transform: Callable[[Floats], Floats]) -> Floats:
+        total, count = np.zeros((2, matrix.shape[1]))
+        for chunk in float_chunks(matrix):
+            is_finite = np.isfinite(chunk)
+            total += transform(chunk).sum(axis=0, where=is_finite)
+            count += is_finite.sum(axis=0)
+        return np.asarray(np.bincount(pool, total) / np.maximum(np.bincount(pool, count), 1))[pool]
+
+    center = compute_mean(lambda chunk: chunk)
+    std = np.sqrt(compute_mean(lambda chunk: (chunk - center) ** 2))
+    return center, np.where(std > 0, std, 1.0)
 
 
 def sort_by_group(rows: TrainingRows) -> TrainingRows:

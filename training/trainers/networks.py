@@ -6,30 +6,28 @@ from abc import abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
+from itertools import chain
 from typing import Any, ClassVar
 
+import numpy as np
 import torch
 from safetensors.torch import save
 
 from tondo.features.errors import BadInput
-from tondo.training.dataset import TrainingRows, read_parts, read_rows
+from tondo.training.dataset import TrainingRows, read_parts
 from tondo.training.errors import TrainingError
 from tondo.training.package.answer import Answer
+from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.devices import CPU, training_refusal
 from tondo.training.package.runtimes import temporary_model
 from tondo.training.package.runtimes.int8 import MIN_INT8_WEIGHTS, quantize_module
 from tondo.training.package.runtimes.network import Network
 from tondo.training.package.runtimes.torch import load_module
 from tondo.training.package.structure.tensors import Architecture, read_architecture
-from tondo.training.trainers.epochs import (
-    Diverged,
-    Examples,
-    TrainingLoop,
-    TwoTowerLoop,
-    checkpoint_tensors,
-    predict_scores,
-)
+from tondo.training.trainers.epochs import SCORING_BATCHES, Diverged, Examples, TrainingLoop
 from tondo.training.trainers.loading import collect_rows, is_on_disk
+from tondo.training.trainers.network_state import best_tensors, continue_from, save_weights
+from tondo.training.trainers.objectives import Objective, TwoTowerObjective
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.resumable import (
     Checkpoint,
@@ -59,20 +57,32 @@ class NetworkTrainer(ResumableTrainer):
         return self.device
 
     @abstractmethod
-    def build_architecture(self, job: TrainingJob, columns: int) -> Architecture:
-        """Returns the network's module class and constructor arguments."""
-
-    @abstractmethod
-    def network(self, job: TrainingJob, architecture: Architecture) -> Network:
+    def network(self, job: TrainingJob, columns: int) -> Network:
         """Builds the untrained network. Only trainable weights may be randomly initialized."""
 
     @abstractmethod
+    def serialize(self, job: TrainingJob, network: Network, columns: int) -> bytes:
+        """Returns the trained network as safetensors."""
+
     def examples(self, network: Network, rows: TrainingRows) -> Examples:
         """Converts rows to the network's training inputs."""
+        return Examples(torch.from_numpy(rows.matrix), rows)
 
-    def initialize(self, network: Network, job: TrainingJob, rows: TrainingRows) -> Network:
-        """Initializes the network's data-dependent state, such as input scaling."""
-        return network
+    def initialize(self, network: Network, job: TrainingJob, rows: TrainingRows) -> None:
+        """Sets the state that depends on the data, such as the scale of numeric labels."""
+        if job.answer.kind in ("value", "values", "quantiles"):
+            std = rows.label.std(axis=0)
+            scale = np.stack([rows.label.mean(axis=0), np.where(std > 0, std, 1.0)])
+            network.target.view(2, -1).copy_(torch.from_numpy(scale.reshape(2, -1)))
+
+    def objective(self, network: Network, job: TrainingJob) -> Objective:
+        """Pairs the network with its loss."""
+        return (TwoTowerObjective if job.answer.kind == "retrieval" else Objective)(network, job)
+
+    def scorer(self, network: Network) -> Callable[[torch.Tensor], torch.Tensor]:
+        """Returns a function that predicts with the precision of the runtime."""
+        network.double()
+        return lambda rows: network(rows.double())
 
     def outlier_hint(self, network: Network, job: TrainingJob, rows: TrainingRows) -> str:
         """Returns a hint about outliers that may have made the network diverge, or ""."""
@@ -94,21 +104,17 @@ class NetworkTrainer(ResumableTrainer):
         save: Callable[[Checkpoint], None],
         is_urgent: UrgencyCheck = never_urgent,
     ) -> Checkpoint:
+        if (trainer := self._trainer_for(job)) is not self:
+            return trainer.train(rows, job, start, save, is_urgent)
         settings, (train_rows, validation_rows, *_) = self._resolve_settings(job), rows
-        with _use_threads_and_seed(job):
-            network = self.network(job, self.build_architecture(job, train_rows.matrix.shape[1]))
-            network = self.initialize(network, job, train_rows).to(self.device)
-            optimizer = torch.optim.AdamW(
-                [param for param in network.parameters() if param.requires_grad],
-                lr=settings["learning_rate"],
-                weight_decay=settings["weight_decay"],
-                fused=True,
-            )
-            loop_class = TwoTowerLoop if job.answer.kind == "retrieval" else TrainingLoop
-            loop = loop_class(job, settings["batch_size"], self.device)
+        with use_threads_and_seed(job):
+            network = self._starting_network(job, train_rows.matrix.shape[1])
+            if not job.start:
+                self.initialize(network, job, train_rows)
+            loop = TrainingLoop(self.objective(network, job), settings, self.device)
             examples = self.examples(network, train_rows), self.examples(network, validation_rows)
             try:
-                return loop.train(network, optimizer, *examples, start, save, is_urgent)
+                return loop.train(*examples, start, save, is_urgent)
             except Diverged as error:
                 hint = error.hint + self.outlier_hint(network, job, train_rows)
                 raise TrainingError(error.what, hint) from None
@@ -116,13 +122,18 @@ class NetworkTrainer(ResumableTrainer):
     def finish(
         self, job: TrainingJob, last: Checkpoint, seconds: float, attempts: int = 1
     ) -> FittedModel:
-        matrix = read_rows(job.validate).matrix
-        architecture = self.build_architecture(job, matrix.shape[1])
-        with _use_threads_and_seed(job):
-            network = self.network(job, architecture).eval()
-            network.load_state_dict(checkpoint_tensors(last), strict=False)
-            model = save(network.state_dict(), architecture.metadata())
-            expected_scores = predict_scores(network.double(), torch.from_numpy(matrix).double())
+        if (trainer := self._trainer_for(job)) is not self:
+            return trainer.finish(job, last, seconds, attempts)
+        settings, parts = self._resolve_settings(job), read_parts(job.validate)
+        first_part = next(parts)
+        columns, size = first_part.matrix.shape[1], SCORING_BATCHES * settings["batch_size"]
+        with use_threads_and_seed(job):
+            network = self._starting_network(job, columns).eval()
+            network.load_state_dict(best_tensors(last), strict=False)
+            model, score = self.serialize(job, network, columns), self.scorer(network)
+            expected_scores = np.concatenate(
+                [predict_scores(score, part.matrix, size) for part in chain([first_part], parts)]
+            )
         fitted_model = FittedModel(
             model=model,
             best_round=best_round(last.curve[str(job.metric)], job.metric),
@@ -133,12 +144,40 @@ class NetworkTrainer(ResumableTrainer):
             attempts=attempts,
             expected=expected_scores,
         )
-        return (
-            quantize_network(fitted_model) if self._resolve_settings(job)["int8"] else fitted_model
-        )
+        return quantize_network(fitted_model) if settings.get("int8") else fitted_model
+
+    def _trainer_for(self, job: TrainingJob) -> NetworkTrainer:
+        """Callers choose a trainer by framework, which does not say whose network it is."""
+        return self
+
+    def _starting_network(self, job: TrainingJob, columns: int) -> Network:
+        network = self.network(job, columns)
+        if job.start:
+            continue_from(network, job.start, job.name)
+        return network
 
     def _resolve_settings(self, job: TrainingJob) -> Mapping[str, Any]:
         return resolve_network_settings(job.name, self.framework, job.parameters)
+
+
+class BuiltInTrainer(NetworkTrainer):
+    """Trains a network whose class comes with Tondo, so that a package needs only its tensors."""
+
+    @abstractmethod
+    def build_architecture(self, job: TrainingJob, columns: int) -> Architecture:
+        """Returns the network's module class and constructor arguments."""
+
+    def serialize(self, job: TrainingJob, network: Network, columns: int) -> bytes:
+        return save_weights(network, self.build_architecture(job, columns).metadata())
+
+
+def predict_scores(
+    score: Callable[[torch.Tensor], torch.Tensor], matrix: Matrix, size: int
+) -> Floats:
+    """Returns a network's predictions as float64, computed ``size`` rows at a time."""
+    with torch.no_grad():
+        parts = [score(torch.tensor(matrix[i : i + size])) for i in range(0, len(matrix), size)]
+    return np.asarray(torch.cat(parts).double().numpy())
 
 
 def quantize_network(fitted_model: FittedModel) -> FittedModel:
@@ -164,7 +203,7 @@ def output_arguments(answer: Answer) -> dict[str, Any]:
 
 
 @contextmanager
-def _use_threads_and_seed(job: TrainingJob) -> Iterator[None]:
+def use_threads_and_seed(job: TrainingJob) -> Iterator[None]:
     """Temporarily applies the job's thread count and random seed to PyTorch.
 
     Raises TrainingError if the block runs out of memory.

@@ -25,6 +25,11 @@ from tondo.training.trainers.port import FittedModel
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
 
+DEFAULT_LIMITS: dict[str, Any] = {
+    "batch_time": 50 * MILLISECOND,
+    "memory": 2_000_000_000,
+    "time_limit": 10 * SECOND,
+}
 _MAX_CODE_BYTES = 20_000_000
 _CLASS_HINT = """Define predict(self, rows) on the class, and load(self, folder) to read files."""
 
@@ -35,9 +40,9 @@ def custom_model(
     files: Path | str | None = None,
     *,
     requirements: Sequence[str] = (),
-    memory: int = 2_000_000_000,
-    time_limit: int = 10 * SECOND,
-    batch_time: int = 50 * MILLISECOND,
+    memory: int = DEFAULT_LIMITS["memory"],
+    time_limit: int = DEFAULT_LIMITS["time_limit"],
+    batch_time: int = DEFAULT_LIMITS["batch_time"],
     declared_types: bool = False,
 ) -> FittedModel:
     """Packages a project's Python class as a model. Return the result from a ``train`` step.
@@ -74,19 +79,13 @@ def custom_model(
     source = getattr(getattr(predict, "__code__", None), "co_filename", "")
     if not Path(source).is_file():
         raise BadInput(f"{kind.__name__} is not a class with a predict method", _CLASS_HINT)
-    class_dir, project = find_import_roots(Path(source))
-    code_files = {
-        file.relative_to(project).as_posix(): file
-        for file in _collect_code_files(class_dir, project)
-    }
+    (code_files, paths), project = locate_code(Path(source)), find_import_roots(Path(source))[1]
     model_files, packed_files = ({}, None) if files is None else pack_files(Path(files), project)
     spec = {
         "batch_time": validate_duration("custom_model", "batch_time", batch_time, least=0),
         "class": f"{Path(source).stem}:{kind.__qualname__}",
         "memory": memory,
-        "paths": list(
-            dict.fromkeys(p.relative_to(project).as_posix() for p in (class_dir, project))
-        ),
+        "paths": paths,
         "refuses_rounding": True,
         "requirements": list(requirements),
         "time_limit": validate_duration("custom_model", "time_limit", time_limit),
@@ -99,6 +98,14 @@ def custom_model(
         exact_columns = [name for name, dtype in dtypes.items() if dtype == "int"]
     model = pack_code(spec, dataset, code_files, model_files, exact_columns)
     return replace(model, files=packed_files)
+
+
+def locate_code(source: Path) -> tuple[dict[str, Path], list[str]]:
+    """Returns the files that a project's file may import by archive name, and the import paths."""
+    class_dir, project = find_import_roots(source)
+    files = _collect_code_files(class_dir, project)
+    paths = dict.fromkeys(path.relative_to(project).as_posix() for path in (class_dir, project))
+    return {file.relative_to(project).as_posix(): file for file in files}, [*paths]
 
 
 def pack_code(

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import inspect
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from tondo.features.errors import BadInput
@@ -32,6 +33,56 @@ NETWORK_DEFAULTS: Mapping[str, Mapping[str, Any]] = {
 
 ``items`` names the views and columns on the item side of a two-tower model.
 """
+MODULE_DEFAULTS: Mapping[str, Any] = {
+    "learning_rate": 0.003,
+    "batch_size": 512,
+    "weight_decay": 1e-4,
+    "gradient_clip": 0.0,
+    "precision": "auto",
+    "strategy": "ddp",
+}
+"""The parameters with which Tondo trains a user's network. Others go to its constructor."""
+_MODULE_CHOICES = {"precision": ("auto", "float32", "bfloat16"), "strategy": ("ddp", "fsdp")}
+_OPTIMIZER_PARAMETERS = ("learning_rate", "weight_decay")
+
+
+def resolve_module_settings(
+    name: str, module: Callable[..., Any], parameters: Mapping[str, Any]
+) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Returns the training settings, and the keyword arguments of the module's constructor.
+
+    Raises BadInput for a parameter that is invalid, missing or would have no effect.
+    """
+    signature, title = inspect.signature(module), getattr(module, "__name__", "the module")
+    _, *accepted = [*signature.parameters.values()] or [None]
+    takes_any = any(each and each.kind is each.VAR_KEYWORD for each in accepted)
+    names = {each.name for each in accepted if each and each.kind is not each.VAR_KEYWORD}
+    settings, arguments = dict(MODULE_DEFAULTS), {}
+    for key, value in parameters.items():
+        if key in MODULE_DEFAULTS:
+            settings |= check_parameters(name, "neural network", {key: value}, MODULE_DEFAULTS)
+        if key in names or (takes_any and key not in (*MODULE_DEFAULTS, "objective")):
+            arguments[key] = value
+        elif key in _OPTIMIZER_PARAMETERS and hasattr(module, "configure_optimizers"):
+            raise BadInput(
+                f"{name}: {title} configures its own optimizer, but does not take {key}",
+                f"Add {key} to the arguments of its __init__, or remove the parameter.",
+            )
+        elif key not in (*MODULE_DEFAULTS, "objective"):
+            hint = did_you_mean(key, [*sorted(names), *MODULE_DEFAULTS], "parameters")
+            raise BadInput(f"{name}: {title} has no parameter {key!r}", hint)
+    for key, choices in _MODULE_CHOICES.items():
+        if settings[key] not in choices:
+            message = f"{name}: {key} cannot be {settings[key]!r}"
+            raise BadInput(message, f"Choose one of {', '.join(choices)}.")
+    try:
+        signature.bind(None, **arguments)
+    except TypeError as error:
+        raise BadInput(
+            f"{name}: {title} cannot be built: {error}",
+            "Its first argument receives the inputs' sizes. Put the others in parameters=.",
+        ) from None
+    return settings, arguments
 
 
 def resolve_network_settings(

@@ -14,9 +14,10 @@ from tondo.training.dataset import TrainingRows
 from tondo.training.package.runtimes.network import Network
 from tondo.training.package.runtimes.transformer import TextNetwork
 from tondo.training.package.structure.tensors import Architecture
-from tondo.training.trainers.epochs import Examples, Tensors
+from tondo.training.trainers.epochs import Examples
 from tondo.training.trainers.loading import is_on_disk
-from tondo.training.trainers.networks import NetworkTrainer, output_arguments
+from tondo.training.trainers.network_state import Tensors
+from tondo.training.trainers.networks import BuiltInTrainer, output_arguments
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.pretrained import pretrained_file
 
@@ -34,7 +35,7 @@ _SUBLAYER_NAMES = {
 _MAX_CACHE_BYTES = 2 << 30
 
 
-class TextTrainer(NetworkTrainer):
+class TextTrainer(BuiltInTrainer):
     """Fine-tunes a transformer on text. Each matrix row is a sequence of token IDs.
 
     Parameters are ``pretrained`` (a name on Hugging Face or a folder), ``max_tokens``,
@@ -48,8 +49,9 @@ class TextTrainer(NetworkTrainer):
         arguments = read_arguments(settings["pretrained"], columns, settings["tuned_layers"])
         return Architecture("text", {**arguments, **output_arguments(job.answer)})
 
-    def network(self, job: TrainingJob, architecture: Architecture) -> Network:
+    def network(self, job: TrainingJob, columns: int) -> Network:
         """Builds the pretrained network with all but its last layers frozen."""
+        architecture = self.build_architecture(job, columns)
         network = TextNetwork(**architecture.arguments)
         weights = read_tensors(self._resolve_settings(job)["pretrained"], architecture.arguments)
         network.load_state_dict(weights, strict=False)
@@ -66,11 +68,12 @@ class TextTrainer(NetworkTrainer):
         if is_on_disk(rows.matrix) or len(tokens) * length * width * 4 > _MAX_CACHE_BYTES:
             return Examples(tokens, rows)
         vectors = torch.full((len(tokens), length, width), torch.nan)
-        network.eval()
+        network.eval().to(self.device)
         with torch.no_grad():
             for batch in torch.argsort(mask.sum(1)).split(_BATCH_SIZE):
                 hidden_states = network.read(tokens[batch].to(self.device))
                 vectors[batch, : hidden_states.shape[1]] = hidden_states.cpu()
+        network.cpu()
         return Examples(vectors, rows)
 
 

@@ -371,12 +371,13 @@ def test_gates_follow_the_direction_of_each_metric() -> None:
 _SENDER = """
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 from ray import cloudpickle
 from tondo.app.projects.apply.service.loading.paths import load_model
 from tondo.training.on_ray.metric_code import send_code_along
 
 metric = load_model(Path(sys.argv[1])).metric
-send_code_along(metric)
+send_code_along(SimpleNamespace(metric=metric, network=None))
 sys.stdout.buffer.write(cloudpickle.dumps(metric))
 """
 _PROJECT_MODEL = """

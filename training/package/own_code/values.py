@@ -21,7 +21,6 @@ from tondo.features.values.dtypes import DType
 from tondo.features.values.integers import MAX_EXACT_INT
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.columns import (
-    LIST_DTYPES,
     NUMERIC_DTYPES,
     STRING_DTYPE,
     MatrixColumn,
@@ -44,7 +43,12 @@ def unexpanded_columns(
 
     Unless the columns were declared, free-form string outputs such as names are added.
     """
-    result = [replace(column, length=None, tokenizer=None) for column in columns]
+    result = [
+        MatrixColumn(column.name, column.expr)
+        if column.is_category_list
+        else replace(column, length=None, tokenizer=None, binary=None)
+        for column in columns
+    ]
     if not is_declared:
         names = {column.name for column in columns}
         string_outputs = (
@@ -85,7 +89,7 @@ def _expression_kind(expr: Expr, schema: Mapping[str, DType]) -> str:
     dtype = infer_dtype(expr, schema)
     if dtype in NUMERIC_DTYPES:
         return NUMBER
-    return "list" if dtype in LIST_DTYPES else "text"
+    return "list" if dtype.startswith("list<") else "text"
 
 
 def compile_value_rows(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareRows:

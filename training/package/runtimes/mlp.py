@@ -14,8 +14,6 @@ from tondo.training.package.columns import CATEGORY_DROPOUT
 from tondo.training.package.runtimes.network import Network
 from tondo.training.package.structure.tensors import MAX_Z_SCORE
 
-_MAX_PRECOMPUTED_VALUES = 100_000_000
-"""The maximum number of input values to precompute; each takes 8 bytes."""
 _INIT_STD = 0.01
 _INITIAL_SCALE = 5.0
 _TOWER_INIT_STD = 0.3
@@ -62,15 +60,11 @@ class Mlp(Network):
         return self._apply_layers(self.inputs(rows))
 
     def precompute_inputs(self, rows: torch.Tensor) -> torch.Tensor:
-        """Precomputes the first layer's inputs, unless they use embeddings or are too large."""
-        return (
-            rows
-            if self._embedded_columns or rows.numel() > _MAX_PRECOMPUTED_VALUES
-            else self.inputs(rows)
-        )
+        """Precomputes the first layer's inputs, unless they use embeddings."""
+        return rows if self._embedded_columns else self.inputs(rows)
 
     def raw_from_precomputed(self, ahead: torch.Tensor) -> torch.Tensor:
-        """Returns the raw output for inputs precomputed by ``ahead``."""
+        """Returns the raw output for the result of ``precompute_inputs``."""
         return self.raw(ahead) if ahead.shape[1] == len(self.center) else self._apply_layers(ahead)
 
     def _apply_layers(self, inputs: torch.Tensor) -> torch.Tensor:

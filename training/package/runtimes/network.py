@@ -35,5 +35,8 @@ class Network(torch.nn.Module):  # type: ignore[misc]
         return rows
 
     def raw_from_precomputed(self, ahead: torch.Tensor) -> torch.Tensor:
-        """Returns the raw output for inputs precomputed by ``ahead``."""
+        """Returns the raw output for the result of ``precompute_inputs``."""
         return self.raw(ahead)
+
+    def mask_categories(self, ahead: torch.Tensor) -> None:
+        """Makes random categories unknown in precomputed inputs, unless the layers do that."""

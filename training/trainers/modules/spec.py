@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
+from tondo.features.values.naming import did_you_mean
 from tondo.training.package.columns import MatrixColumn
 
 if TYPE_CHECKING:
@@ -58,3 +59,20 @@ def network_spec(model: CanvasModel, dataset: Dataset) -> NetworkSpec | None:
     if model.module is None:
         return None
     return NetworkSpec(model.module, model.loss, {c.name: Input.of(c) for c in dataset.columns})
+
+
+class Inputs(dict[str, Input]):
+    """What a module's constructor receives: each of its inputs by name.
+
+    Attributes:
+        numbers: The width of ``Tensors.numbers``.
+        outputs: How many numbers to return for a row: one for each label, class or quantile.
+    """
+
+    def __init__(self, columns: Mapping[str, Input], outputs: int) -> None:
+        super().__init__({k: each for k, each in columns.items() if not k.endswith(LENGTH_SUFFIX)})
+        self.numbers = 2 * sum(each == Input("number") for each in self.values())
+        self.outputs = outputs
+
+    def __missing__(self, name: str) -> Input:
+        raise KeyError(f"there is no input {name!r}. {did_you_mean(name, self, 'inputs')}")
