@@ -15,6 +15,7 @@ from tests.support.app.edge_shop import ROWS, EdgeShop
 from tests.support.app.follower_world import World
 from tests.support.app.installation import assert_eventually
 from tests.support.app.replay_shop import FAMILY, START, orders
+from tests.support.findings.acknowledging import acknowledge
 from tondo.app.client.local import local_store
 from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.data.features.service.view_freshness import publish_freshness
@@ -219,7 +220,9 @@ def test_a_frame_with_past_times_is_degraded(shop):
 @pytest.mark.thorough
 def test_a_version_whose_source_was_redefined_is_stale(shop):
     shop.store.promote(f"{FAMILY}:1", reason="a test", force=True)
-    shop.store.apply(shop.changed(('table="lake.orders"', 'table="lake.orders_2"')))
+    project = shop.changed(('table="lake.orders"', 'table="lake.orders_2"'))
+    acknowledge(project, "shop", f"frozen-features:{FAMILY}")
+    shop.store.apply(project)
     publish_freshness(shop.platform, bool)  # as the control loop does
     with load(shop) as model:
         for degradation in (model.predict_raw({"rows": ROWS})["degradation"], shop.answers()[2]):
