@@ -3,25 +3,31 @@
 from __future__ import annotations
 
 import shutil
+import sys
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import NoReturn
 
 import orjson
 
-from tondo.features.errors import BadInput
 from tondo.features.system.extras import install_hint
 from tondo.training import steps
-from tondo.training.canvas import CanvasModel
+from tondo.training.caching.cache import StepCache
+from tondo.training.canvas import STEPS, CanvasModel
+from tondo.training.dataset import TrainingFrame
 from tondo.training.definition.metrics import Metric
 from tondo.training.gates.comparison import frame_for_service
 from tondo.training.progress import Progress, ProgressReporter, ignore_progress
 from tondo.training.run import RunExecutor, RunPorts, create_context
 from tondo.training.run_inputs import RunInputs
 from tondo.training.scoring.plots import plot_search
+from tondo.training.splits import Split
 from tondo.training.trainers.port import Trainer, TrainingJob
+from tondo.training.tuning.fitting import Job
 from tondo.training.tuning.on_ray import Ports, search
 from tondo.training.tuning.search import SearchPlan
+from tondo.training.tuning.step_trials import StepsJob, needs_steps
 from tondo.training.tuning.trial import TRIALS_FILE, rank_trials, summarize_trials
 
 SEARCH_FOLDER, PLOT_FILE = "search", "trials.png"
@@ -40,17 +46,27 @@ def select_hyperparameters(
     The test rows are not used. Writes the ranked trials (``trials.json``) and a plot to the run's
     folder. An interrupted search resumes with its original data files.
     """
-    folder, recorder = inputs.folder / SEARCH_FOLDER, _JobRecorder()
+    folder, project = inputs.folder / SEARCH_FOLDER, inputs.caching and inputs.caching.project
     frame = frame_for_service(model.service, inputs.frames, inputs.plans)
-    ports.report(Progress("prepare"))
-    execute(
-        _run_until_fit,
-        model,
-        replace(inputs, folder=folder / "new"),
-        replace(run_ports, trainer=recorder, report=ignore_progress),
-    )
-    job = _pin_data_files(recorder.job, folder)
     about = {"features": frame.plan.fingerprint}
+    ports.report(Progress("prepare"))
+    job: Job
+    if needs_steps(model, plan.space, project):
+        split, frame = _pin_rows(model.split, frame, folder / "data")
+        job = StepsJob(
+            replace(model, split=split), frame, inputs.run_id, ports.clock, inputs.caching
+        )
+        if project:
+            about["steps"] = " ".join(project.code(model, name).digest for name in STEPS[:-1])
+    else:
+        recorder = _JobRecorder()
+        execute(
+            _run_until_fit,
+            model,
+            replace(inputs, folder=folder / "new"),
+            replace(run_ports, trainer=recorder, report=ignore_progress),
+        )
+        job = _pin_data_files(recorder.job, folder)
     if isinstance(metric := model.metric, Metric) and inputs.caching:
         about["metric"] = f"{metric.better} {inputs.caching.project.metric_code([metric])}"
     trials = search(plan, job, folder, ports, about)
@@ -70,7 +86,7 @@ class _JobCaptured(Exception):
 
 
 class _JobRecorder(Trainer):
-    """A trainer that captures the job instead of running it, so any train step can be tuned."""
+    """A trainer that captures the built-in train step's job instead of running it."""
 
     job: TrainingJob
 
@@ -83,21 +99,28 @@ def _run_until_fit(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> No
     """Runs the model's steps until they submit a job to the trainer, a ``_JobRecorder``."""
     context = create_context(model, inputs, ports)
     dataset = (model.prepare or steps.prepare)(context)
-    try:
-        (model.train or steps.train)(context, dataset)
-    except _JobCaptured:
-        return
-    raise BadInput(
-        f"the train step of {model.family} does not use the run's trainer",
-        "Call context.trainer.fit in the train step, so that its parameters can be searched.",
-    )
+    with suppress(_JobCaptured):
+        steps.train(context, dataset)
+
+
+def _pin_rows(split: Split, frame: TrainingFrame, folder: Path) -> tuple[Split, TrainingFrame]:
+    """Copies the frame and the split to ``folder``, or reuses those of an interrupted search."""
+    values = StepCache(folder / "values", sys.maxsize)
+    if entry := values.get("rows", None):
+        split, frame = entry.value
+        return split, frame
+    folder.mkdir(parents=True, exist_ok=True)
+    copies = tuple(folder.absolute() / f"{index}.parquet" for index in range(len(frame.paths)))
+    for path, copy in zip(frame.paths, copies, strict=True):
+        shutil.copyfile(path, copy)
+    frame = replace(frame, paths=copies)
+    values.put("rows", (split, frame))
+    return split, frame
 
 
 def _pin_data_files(job: TrainingJob, folder: Path) -> TrainingJob:
     """Moves the job's files to the search folder, or reuses an interrupted search's files."""
     source_dir, data_dir = job.train.parent, folder / "data"
-    if folder not in source_dir.parents:  # the train step manages these files
-        return job
     if not data_dir.exists():
         source_dir.rename(data_dir)  # atomic
     shutil.rmtree(folder / "new", ignore_errors=True)

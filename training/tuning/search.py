@@ -32,21 +32,26 @@ class SearchPlan:
     trial_seconds: float = math.inf
 
 
+def _interval(training: CanvasModel | TrainingJob) -> int:
+    return training.report_interval if isinstance(training, CanvasModel) else training.report_every
+
+
 def generation_ends(training: CanvasModel | TrainingJob) -> list[int]:
     """Returns the last round of each generation in population based training."""
-    block_count = training.rounds // training.report_every
+    block_count = training.rounds // _interval(training)
     count = min(GENERATIONS, block_count)
     end_rounds = [
-        training.report_every * (block_count * (index + 1) // count) for index in range(count - 1)
+        _interval(training) * (block_count * (index + 1) // count) for index in range(count - 1)
     ]
     return [*end_rounds, training.rounds]
 
 
 def check_plan(plan: SearchPlan, training: CanvasModel | TrainingJob) -> None:
     """Raises BadInput for an invalid plan, or ModuleNotFoundError for TPE without Optuna."""
-    hint = f"Trials are compared every {training.report_every} rounds. Lower report_every."
+    hint = f"Trials are compared every {_interval(training)} rounds. Lower report_every."
     generations = len(generation_ends(training))
-    if plan.halving and training.rounds <= training.report_every:
+    has_own_rounds = isinstance(training, CanvasModel) and training.train is not None
+    if plan.halving and not has_own_rounds and training.rounds <= _interval(training):
         raise BadInput(f"too few rounds ({training.rounds}) to stop trials early", hint)
     if plan.method == "tpe":
         import optuna  # noqa: F401

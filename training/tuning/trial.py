@@ -14,6 +14,7 @@ import orjson
 from tondo.features.system.files import atomic_write
 from tondo.training.definition.metrics import AnyMetric, is_higher_better
 from tondo.training.results import TuningSummary
+from tondo.training.rows.frame_files import Mask
 
 DONE, STOPPED, FAILED = "done", "stopped", "failed"
 TRIALS_FILE = "trials.json"
@@ -27,8 +28,8 @@ class Trial:
 
     Attributes:
         rounds: The number of rounds in the best model.
-        seen: (round, best value so far) pairs for the monitored metric.
-        reason: Why the trial was stopped or failed.
+        seen: The points of its ``Curve``, at which it is compared with other trials.
+        reason: Why the trial was stopped or failed, or could not have been stopped.
         fold: The fold that was omitted to estimate noise, or 0 if all rows were used.
     """
 
@@ -45,6 +46,11 @@ class Trial:
 
 Trials = Mapping[tuple[int, int], Trial]
 """Trials by number and fold."""
+
+
+def rows_outside_fold(count: int, fold: int) -> Mask:
+    """Marks the rows that remain if a fold is omitted."""
+    return np.asarray(np.arange(count) % FOLD_COUNT != fold - 1)
 
 
 def rank_trials(trials: Trials, metric: AnyMetric) -> list[Trial]:

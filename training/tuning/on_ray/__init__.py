@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import sys
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
@@ -16,13 +17,16 @@ from tondo.features.system.clock import Clock
 from tondo.training.definition.metrics import is_higher_better
 from tondo.training.errors import TrainingError
 from tondo.training.progress import ProgressReporter
-from tondo.training.trainers.port import Trainer, TrainingJob
-from tondo.training.tuning.fitting import SearchTask, run_trial
+from tondo.training.trainers.port import Trainer
+from tondo.training.tuning.fitting import Job, SearchTask, TrialStopped, job_settings, run_trial
 from tondo.training.tuning.journal import Journal
 from tondo.training.tuning.on_ray.population import run_generations
 from tondo.training.tuning.on_ray.trials import MEASURED, JournaledSearch
 from tondo.training.tuning.on_ray.workers import Workers, run_on_cluster, to_tune_result
+from tondo.training.tuning.rungs import REDUCTION_FACTOR
 from tondo.training.tuning.search import SearchPlan
+from tondo.training.tuning.space import JOB_SETTINGS
+from tondo.training.tuning.step_trials import StepsJob, StepsSharer
 from tondo.training.tuning.trial import FAILED, Trial, Trials, rank_trials
 
 __all__ = ["MEASURED", "Ports", "Workers", "search"]
@@ -33,32 +37,34 @@ class Ports:
     """The external dependencies of a hyperparameter search.
 
     ``workers`` takes the estimated sequential run time in seconds. It returns the cluster's
-    workers, or None if a cluster is not worth the overhead.
+    workers, or None if a cluster is not worth the overhead. ``share_steps`` sends them a project.
     """
 
     trainer: Trainer
     clock: Clock
     report: ProgressReporter
     workers: Callable[[float], Workers | None] = lambda seconds: None
+    share_steps: StepsSharer | None = None
 
 
 def search(
     plan: SearchPlan,
-    job: TrainingJob,
+    job: Job,
     folder: Path,
     ports: Ports,
     about: Mapping[str, Any] | None = None,
 ) -> Trials:
     """Runs the trials missing from the journal in ``folder``, and returns all trials.
 
-    Each trial varies ``job`` and reads its files. The best trials are rerun with one fold removed
+    Each trial varies ``job`` and reads its rows. The best trials are rerun with one fold removed
     at a time, to estimate noise. Raises TrainingError if no trial finishes, or Conflict if the
     search started with a different plan, job or ``about``.
     """
+    settings = job_settings(job)
     journal_inputs = {
         **(about or {}),
-        "parameters": dict(job.parameters),
-        "settings": [job.rounds, job.early_stopping, job.report_every, job.seed, str(job.metric)],
+        "parameters": dict(settings.parameters),
+        "settings": [*(getattr(settings, name) for name in JOB_SETTINGS), str(settings.metric)],
         "space": {name: repr(option) for name, option in plan.space.items()},
         "search": [str(plan.metric), plan.method, plan.halving, plan.trials],
     }
@@ -69,10 +75,10 @@ def search(
     scheduler = _asha_scheduler(job, journal.trials) if plan.halving else FIFOScheduler()
     task = SearchTask(job, ports.trainer, plan.metric, folder / "folds")
     if plan.method == "pbt":
-        run_generations(searcher, task, folder, ports.workers(math.inf))
+        run_generations(searcher, task, folder, ports.workers(math.inf), ports.share_steps)
     while not searcher.is_exhausted():
         if workers := ports.workers(searcher.expected_seconds()):
-            run_on_cluster(searcher, scheduler, task, folder, workers)
+            run_on_cluster(searcher, scheduler, task, folder, workers, ports.share_steps)
         else:
             _run_next_trial(searcher, scheduler, task)
     if not rank_trials(journal.trials, plan.metric):
@@ -80,20 +86,25 @@ def search(
     return journal.trials
 
 
-def _asha_scheduler(job: TrainingJob, trials: Trials) -> AsyncHyperBandScheduler:
+def _asha_scheduler(job: Job, trials: Trials) -> AsyncHyperBandScheduler:
     """Returns an ASHA scheduler that keeps the top third after 1/9 and 1/3 of the rounds."""
+    if isinstance(job, StepsJob):  # see StepCurve
+        mode, first, last = "max", 1, sys.maxsize
+    else:
+        mode, last = "max" if is_higher_better(job.metric) else "min", job.rounds - 1
+        first = max(1, job.rounds // REDUCTION_FACTOR**2 // job.report_every) * job.report_every
     scheduler = AsyncHyperBandScheduler(
         "rounds",
         "watched",
-        "max" if is_higher_better(job.metric) else "min",
-        max_t=job.rounds - 1,
-        grace_period=max(1, job.rounds // 9 // job.report_every) * job.report_every,
-        reduction_factor=3,
+        mode,
+        max_t=last,
+        grace_period=first,
+        reduction_factor=REDUCTION_FACTOR,
         stop_last_trials=False,
     )
     for trial in trials.values():
-        for rounds, value in trial.seen:
-            _scheduler_decision(scheduler, replace(trial, rounds=rounds, seen=((rounds, value),)))
+        for point in trial.seen:
+            _scheduler_decision(scheduler, replace(trial, seen=(point,)))
     return scheduler
 
 
@@ -103,10 +114,6 @@ def _scheduler_decision(scheduler: TrialScheduler, trial: Trial) -> str:
     scheduler.on_trial_add(None, stub)
     decision: str = scheduler.on_trial_result(None, stub, to_tune_result(trial))
     return decision
-
-
-class _TrialStopped(BaseException):
-    """Raised from a progress callback to stop a trial, like Ray Tune's SystemExit."""
 
 
 def _run_next_trial(searcher: JournaledSearch, scheduler: TrialScheduler, task: SearchTask) -> None:
@@ -121,11 +128,11 @@ def _run_next_trial(searcher: JournaledSearch, scheduler: TrialScheduler, task: 
     def report(trial: Trial) -> None:
         searcher.on_trial_result("here", to_tune_result(trial))
         if searcher.stop_all() or _scheduler_decision(scheduler, trial) == TrialScheduler.STOP:
-            raise _TrialStopped(trial)
+            raise TrialStopped(trial)
 
     try:
         trial = run_trial(task, Trial(**config), report)
-    except _TrialStopped as ended:
+    except TrialStopped as ended:
         if searcher.stop_all():
             return
         trial = ended.args[0]

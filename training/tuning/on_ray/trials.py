@@ -14,10 +14,11 @@ from ray.tune.search import Searcher
 from tondo.features.system.compute_time import ComputeTime, count
 from tondo.training.definition.metrics import is_higher_better
 from tondo.training.progress import Progress, ProgressReporter
-from tondo.training.trainers.port import TrainingJob
+from tondo.training.tuning.fitting import Job, job_settings
 from tondo.training.tuning.journal import Journal
 from tondo.training.tuning.search import SearchPlan
-from tondo.training.tuning.trial import FAILED, FOLD_COUNT, Trial, rank_trials
+from tondo.training.tuning.step_trials import StepsJob
+from tondo.training.tuning.trial import DONE, FAILED, FOLD_COUNT, Trial, rank_trials
 
 MEASURED = 3
 """The number of top trials that are rerun on folds to estimate their noise."""
@@ -32,10 +33,12 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
     """
 
     def __init__(
-        self, plan: SearchPlan, job: TrainingJob, journal: Journal, report: ProgressReporter
+        self, plan: SearchPlan, job: Job, journal: Journal, report: ProgressReporter
     ) -> None:
         super().__init__(metric="value", mode="max" if is_higher_better(plan.metric) else "min")
-        self.plan, self.job, self.journal, self._report = plan, job, journal, report
+        self.plan, self.journal, self._report = plan, journal, report
+        self._seed = job_settings(job).seed
+        self._files = job.frame.paths if isinstance(job, StepsJob) else (job.train,)
         self._is_finished = self.is_cancelled = False
         self._running: dict[str, Trial] = {}
         self._queue = self._pending_trials()
@@ -74,6 +77,8 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
             self.on_trial_result(trial_id, result)
         trial = self._running.pop(trial_id)
         trial = replace(trial, state=FAILED, reason="the trial's process died") if error else trial
+        if self.plan.halving and trial.state == DONE and not trial.seen:
+            trial = replace(trial, reason=f"it reported no {self.plan.metric} while training")
         if self.plan.method == "tpe" and not trial.fold:
             value, is_failed = {"value": trial.value}, trial.state == FAILED
             self._tpe.on_trial_complete(str(trial.number), value, error=is_failed)
@@ -94,7 +99,7 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
         Generations with the same parameters count as one trial. Never stops a trial.
         """
         if "generation" in result:
-            random.seed(self.job.seed + result["generation"])  # seeds Ray's next generation
+            random.seed(self._seed + result["generation"])  # seeds Ray's next generation
             count(result["compute_time"])
             finished_trials = self.journal.full_data_trials()
             if result["trial"].parameters not in [trial.parameters for trial in finished_trials]:
@@ -112,7 +117,8 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
     def expected_seconds(self) -> float:
         """Estimates how long the remaining trials would take if run sequentially."""
         durations = [trial.seconds for trial in self.journal.trials.values()]
-        mean_seconds = np.mean(durations or [self.job.train.stat().st_size / _BYTES_PER_SECOND])
+        size = sum(file.stat().st_size for file in self._files)
+        mean_seconds = np.mean(durations or [size / _BYTES_PER_SECOND])
         return float(mean_seconds) * (self.plan.trials + FOLD_COUNT * MEASURED - len(durations))
 
     def _pending_trials(self) -> Iterator[Trial | None]:
@@ -128,7 +134,7 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
                     yield Trial(trial.number, trial.parameters, fold=fold)
 
     def _sample_parameters(self, number: int) -> dict[str, Any]:
-        rng = np.random.default_rng([self.job.seed, number])
+        rng = np.random.default_rng([self._seed, number])
         if self.plan.method == "tpe":
             self._tpe.reseed(int(rng.integers(1 << 32)))
             return dict(self._tpe.suggest(str(number)))

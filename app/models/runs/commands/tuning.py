@@ -94,6 +94,8 @@ def _summary_lines(search: TuningSummary) -> list[str]:
     lines = [
         f"{format_count(len(trials), 'trial')} in {search['seconds']:.0f} s: {', '.join(counts)}"
     ]
+    if reason := next((t["reason"] for t in trials if t["state"] == "done" and t["reason"]), ""):
+        lines.append(f"--asha could not judge every trial: {reason}")
     return lines + [
         f"trial {number} failed: {reason}" for reason, number in trial_by_failure.items()
     ]

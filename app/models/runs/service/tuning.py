@@ -4,26 +4,38 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, nullcontext
-from dataclasses import replace
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, nullcontext
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV, Cluster, connect, silence_ray_logs
 from tondo.app.installation.settings import Settings
 from tondo.app.models.runs.service.request import TuningOptions
+from tondo.app.models.runs.service.run_sharing import (
+    SharedFrame,
+    SharedProject,
+    has_custom_steps,
+    share_frame,
+    without_steps,
+)
 from tondo.app.models.runs.service.trainers import in_process_trainer
 from tondo.features.durations import SECOND
 from tondo.features.system.capacity import requested_amounts
+from tondo.features.system.clock import SystemClock
 from tondo.features.system.ray_internals import start_private_ray
+from tondo.features.system.shared_files import FileShare
 from tondo.training.canvas import CanvasModel, Resources
 from tondo.training.definition.parameters import check_parameters
 from tondo.training.definition.task_options import task_options
 from tondo.training.run import RunExecutor, RunPorts
 from tondo.training.run_inputs import RunInputs
+from tondo.training.stepping import CacheContext
 from tondo.training.tuning.search import SearchPlan, check_plan
 from tondo.training.tuning.space import boundary_settings, read_space
+from tondo.training.tuning.step_trials import SharedSteps, StepsJob
 
 if TYPE_CHECKING:
     from ray.tune import PlacementGroupFactory
@@ -49,7 +61,7 @@ def check_search(search: TuningOptions, model: CanvasModel, settings: Settings) 
             "Choose --search tpe or random.",
         )
     check_plan(plan, model)
-    for alias_pair in _PARAMETER_ALIASES:
+    for alias_pair in () if model.module else _PARAMETER_ALIASES:
         for name, alias in (alias_pair, alias_pair[::-1]):
             if name in plan.space and alias in model.parameters:
                 message = f"{name} is an alias of {alias}, which {model.family} already sets"
@@ -69,8 +81,12 @@ def tune_model(
     cluster: Cluster | None,
     exchange: str,
     execute: RunExecutor,
+    share_code: Callable[[FileShare], SharedProject] | None = None,
 ) -> CanvasModel:
-    """Runs the search and returns the model with the best hyperparameters."""
+    """Runs the search and returns the model with the best hyperparameters.
+
+    ``share_code`` makes the model's project available to the workers of a cluster.
+    """
     options = task_options(_trial_resources(model))
 
     def select_workers(seconds: float) -> Workers | None:
@@ -90,10 +106,44 @@ def tune_model(
         from tondo.training.tuning.on_ray import Ports, Workers
 
         trainer = in_process_trainer(model, has_gpu=bool(options["num_gpus"]))
-        search_ports = Ports(trainer, ports.clock, ports.report, select_workers)
+        search_ports = Ports(
+            trainer, ports.clock, ports.report, select_workers, partial(share_steps, share_code)
+        )
         return select_hyperparameters(
             model, inputs, _build_search_plan(search, model, settings), search_ports, ports, execute
         )
+
+
+def share_steps(
+    share_code: Callable[[FileShare], SharedProject] | None, share: FileShare, job: StepsJob
+) -> SharedSteps:
+    """Makes the code and rows of a search's steps available to other nodes."""
+    model = job.model
+    assert share_code or not has_custom_steps(model)
+    return _SharedSteps(
+        without_steps(model),
+        job.run_id,
+        share_frame(share, job.frame),
+        share_code(share) if share_code and has_custom_steps(model) else None,
+        None if share.url else job.caching,  # the cache is on the head's disk
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _SharedSteps:
+    model: CanvasModel
+    run_id: str
+    frame: SharedFrame
+    project: SharedProject | None
+    caching: CacheContext | None
+
+    @contextmanager
+    def local_job(self) -> Iterator[StepsJob]:
+        with ExitStack() as stack:
+            model, frame = self.model, stack.enter_context(self.frame.local_frame())
+            if self.project:
+                model, _ = stack.enter_context(self.project.restore_steps(model))
+            yield StepsJob(model, frame, self.run_id, SystemClock(), self.caching)
 
 
 @contextmanager
