@@ -37,6 +37,7 @@ from tondo.training.package.own_code.values import (
     large_integer_columns,
     unexpanded_columns,
 )
+from tondo.training.results import InheritedRows
 from tondo.training.rows.frame_files import Mask, read_selected_rows, read_selections
 from tondo.training.rows.groups import group_ids, retrieved_mask
 from tondo.training.rows.spilling import collect_array
@@ -47,10 +48,15 @@ from tondo.training.splits import RollingSplit
 from tondo.training.trainers.modules.columns import module_columns
 from tondo.training.trainers.pretrained import pretrained_file
 from tondo.training.trainers.settings import resolve_network_settings
+from tondo.training.warm_start.encoding import inherit_answer, inherit_columns
+from tondo.training.warm_start.inherited_rows import inherited_mask
+from tondo.training.warm_start.parent import FROM_SCRATCH_HINT, Parent
 
 GROUP_COLUMN = "__group"
 """The name of the ranking group column in a split file."""
 MAX_CLASSES = 1_000
+MIN_UNSEEN_ROWS = 30
+"""The fewest rows that measure a model, once those that it has learned are left out."""
 PART_VALUES = 1 << 23
 """The maximum number of values per row group, so that trainers can stream a split's file."""
 
@@ -61,12 +67,21 @@ class TrainingFrame:
 
     ``record`` contains the training set's ``id`` and the lake ``snapshots`` by table.
     If ``is_refit`` is set, the frame is being read again to refit a tested model on all rows.
+    ``parent`` is the model that a warm start continues, and ``inherited`` the rows that it knows.
     """
 
     plan: ServicePlan
     paths: tuple[Path, ...]
     record: Mapping[str, Any]
     is_refit: bool = False
+    parent: Parent | None = None
+    inherited: tuple[InheritedRows, ...] = ()
+
+    def parent_of(self, model: CanvasModel) -> Parent | None:
+        """Returns what a model continues. A baseline or a variant only shares its test rows."""
+        if self.parent is None or not model.start_from:
+            return None
+        return self.parent.refit if self.is_refit and self.parent.refit else self.parent
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -108,7 +123,8 @@ class Dataset:
     """The training, validation and test splits, with their columns and the model's output type.
 
     ``unlabelled`` counts the rows dropped for having no label, and ``outside`` the rows outside all
-    periods. ``inputs`` are the unencoded columns, which custom models read.
+    periods. ``inputs`` are the unencoded columns, which custom models read. ``inherited`` counts
+    the rows left out of the test split because a warm start's parent has learned them.
     """
 
     plan: ServicePlan
@@ -120,6 +136,7 @@ class Dataset:
     outside: int
     answer: Answer = PROBABILITY
     inputs: tuple[MatrixColumn, ...] = ()
+    inherited: int = 0
 
     def splits(self) -> dict[str, Split]:
         """Returns the splits by name, in chronological order."""
@@ -131,12 +148,23 @@ class Dataset:
         Numbers and bools are floats, and missing values are NaN. A column with integers beyond
         2**53 is ``Int64``, which keeps them exact.
         """
-        table = self.splits()[part].table
-        return build_model_frame(self.plan, self.inputs, table, self.exact_columns())
+        return build_model_frame(self.plan, self.inputs, self._table(part), self.exact_columns())
 
     def float_frame(self, part: str) -> Any:
         """Like ``frame``, but all numbers are floats, as a scikit-learn estimator receives them."""
-        return build_model_frame(self.plan, self.inputs, self.splits()[part].table)
+        return build_model_frame(self.plan, self.inputs, self._table(part))
+
+    def _table(self, part: object) -> pa.Table:
+        splits = self.splits()
+        if isinstance(part, str) and part in splits:
+            return splits[part].table
+        if isinstance(part, str):
+            raise BadInput(f"there is no split {part!r}", did_you_mean(part, splits, "splits"))
+        name = next((name for name, split in splits.items() if split is part), "train")
+        raise BadInput(
+            f"dataset.frame takes the name of a split, not a {type(part).__name__}",
+            f'Write dataset.frame("{name}").',
+        )
 
     def exact_columns(self) -> list[str]:
         """Returns the inputs that have integers beyond 2**53 in any split."""
@@ -177,12 +205,19 @@ def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
     outside_rows = read_selected_rows(frame.paths, is_outside)
     labeled_rows = pa.concat_tables([*split_tables.values(), outside_rows])
     columns = _select_columns(model, frame.plan, labeled_rows, split_tables["train"])
+    parent, test_count = frame.parent_of(model), split_tables["test"].num_rows
+    if frame.inherited:
+        split_tables |= _unseen_splits(model, frame, split_tables)
     if frame.is_refit:
         is_used = has_label & refit_mask(model, read_split_columns(model, frame))
         all_rows = read_selected_rows(frame.paths, is_used)
         split_tables |= {"train": all_rows, "validate": split_tables["test"]}
         columns = _refresh_columns(model, frame.plan, columns, labeled_rows, all_rows)
-    answer = _output_type(model, split_tables["train"])
+    if parent is not None:
+        columns = inherit_columns(
+            model, parent, frame.plan, columns, split_tables["train"], _max_categories(model)
+        )
+    answer = _output_type(model, split_tables["train"], parent)
     prepare = compile_table(frame.plan, columns)
     return Dataset(
         frame.plan,
@@ -195,7 +230,40 @@ def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
         outside=outside_rows.num_rows,
         answer=answer,
         inputs=unexpanded_columns(frame.plan, columns, model.columns is not None),
+        inherited=test_count - split_tables["test"].num_rows,
     )
+
+
+def learned_mask(model: CanvasModel, inherited: Sequence[InheritedRows], rows: pa.Table) -> Mask:
+    """Marks the rows that a model's ancestors know, with their entities and ranking groups."""
+    groupings = model.split.columns, model.group_columns
+    return inherited_mask(inherited, rows, model.spine.time, *groupings)
+
+
+def _unseen_splits(
+    model: CanvasModel, frame: TrainingFrame, tables: Mapping[str, pa.Table]
+) -> dict[str, pa.Table]:
+    """Returns the splits that lose rows because the parent knows them.
+
+    Rows that it was fitted on would stop the training after one round, so they do not validate it
+    either, unless too few others are left. Raises NoRows if too few test rows are.
+    """
+    fitted = [each for each in frame.inherited if each["fitted"]]
+    unseen_tables = {}
+    for name, inherited in (("validate", fitted), ("test", frame.inherited)):
+        if not (is_learned := learned_mask(model, inherited, tables[name])).any():
+            continue
+        if (~is_learned).sum() >= MIN_UNSEEN_ROWS:
+            unseen_tables[name] = tables[name].filter(~is_learned)
+        elif name == "test":
+            parent = frame.parent.name if frame.parent else "its parent"
+            raise NoRows(
+                f"{model.family} cannot be tested, because {parent} was trained on "
+                f"{is_learned.sum():,} of the {len(is_learned):,} test rows or on later data",
+                "Test on newer rows, or use that version's split and refit setting. "
+                + FROM_SCRATCH_HINT,
+            )
+    return unseen_tables
 
 
 def refit_mask(model: CanvasModel, rows: pa.Table) -> Mask:
@@ -260,9 +328,8 @@ def _select_columns(
     elif model.module is not None:
         columns = module_columns(model, plan, expressions, rows, train_rows)
     else:
-        max_categories = MAX_EMBEDDING_KEYS if model.framework == "torch" else MAX_CATEGORIES
         columns = matrix_columns(
-            plan, expressions, rows, train_rows, max_categories, model.map_keys
+            plan, expressions, rows, train_rows, _max_categories(model), model.map_keys
         )
     included_columns = tuple(column for column in columns if column.name not in model.left_out)
     if not included_columns:
@@ -270,6 +337,10 @@ def _select_columns(
             f"{model.family} excludes all of its columns", "Include at least one column."
         )
     return included_columns
+
+
+def _max_categories(model: CanvasModel) -> int:
+    return MAX_EMBEDDING_KEYS if model.framework == "torch" else MAX_CATEGORIES
 
 
 def split_rows(model: CanvasModel, rows: pa.Table) -> dict[str, pa.Table]:
@@ -363,10 +434,12 @@ def _range_hint(timestamps: Ints) -> str:
     return f"Choose periods within the data's time range, between {start} and {end} (UTC)."
 
 
-def _output_type(model: CanvasModel, train_rows: pa.Table) -> Answer:
+def _output_type(model: CanvasModel, train_rows: pa.Table, parent: Parent | None) -> Answer:
     """Returns the model's output type, taking any classes from the training rows."""
     if model.answer_kind == "classes":
         classes = pc.unique(train_rows.column(LABEL)).to_pylist()
+        if parent is not None:
+            return inherit_answer(model, parent, classes)
         if not 2 <= len(classes) <= MAX_CLASSES:
             raise BadInput(
                 f"{model.family} has {len(classes):,} classes in the train period, "

@@ -36,11 +36,15 @@ _SIGNIFICANCE_LEVEL = 0.01
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Refit:
-    """A model that was trained on all rows, which are its dataset's ``train`` split."""
+    """A model that was trained on all rows, which are its dataset's ``train`` split.
+
+    ``parent_until`` is the training cutoff (UTC µs) of the refit that it continues, if any.
+    """
 
     dataset: Dataset
     fitted: FittedModel
     package: Package
+    parent_until: int | None = None
 
 
 def refit_on_all_rows(stepper: Stepper) -> Refit:
@@ -61,7 +65,9 @@ def refit_on_all_rows(stepper: Stepper) -> Refit:
         baseline = replace(package.baseline(), scores=held_out.baseline().scores)
         (package.path / BASELINE_FILE).write_bytes(orjson.dumps(baseline.data()))
     shutil.copytree(held_out.path, package.path / HELD_OUT_FOLDER)
-    return Refit(dataset, fitted_model, load_package(package.path, tree_digest(package.path)))
+    package = load_package(package.path, tree_digest(package.path))
+    parent = refit_stepper.context.frame.parent_of(stepper.context.model)
+    return Refit(dataset, fitted_model, package, parent.learned_until if parent else None)
 
 
 def prepare_refit(stepper: Stepper) -> Stepper:
@@ -110,6 +116,8 @@ def refit_record(model: CanvasModel, dataset: Dataset, refit: Refit) -> ModelInp
     if override := training_cutoff_override(model, dataset):
         details["held_out_until"] = override["learned_until"]
     cutoff = knowledge_cutoff(model, [refit.dataset.train.table])
+    if cutoff is not None and refit.parent_until is not None:
+        cutoff = max(cutoff, refit.parent_until)
     return {"refit": details} if cutoff is None else {"refit": details, "learned_until": cutoff}
 
 

@@ -48,6 +48,20 @@ class ForecastSeries(TypedDict):
     idle_steps: int
 
 
+class InheritedRows(TypedDict):
+    """Rows that a model's ancestors have learned; ``fitted`` is false if they only validated one.
+
+    They are those before ``until`` (UTC µs) whose ``by`` columns hash into the first ``buckets`` of
+    a random split with this ``seed``. A missing key sets no limit.
+    """
+
+    fitted: bool
+    until: NotRequired[int]
+    by: NotRequired[list[str]]
+    buckets: NotRequired[int]
+    seed: NotRequired[int]
+
+
 class ModelInputs(TypedDict, total=False):
     """The keys, request fields and features that a model reads; ``learned_until`` is UTC µs."""
 
@@ -58,6 +72,7 @@ class ModelInputs(TypedDict, total=False):
     left_out: list[str]
     learned_until: int
     refit: ModelRefit
+    inherited: list[InheritedRows]  # what the tested model knows from its warm starts
     population: Population
     forecast: ForecastSeries
     definition: dict[str, str]
@@ -102,6 +117,10 @@ class TuningSummary(TypedDict):
     seconds: float
     trials: list[TuningTrial]
     noPlot: NotRequired[str]
+
+
+Curves = dict[str, list[tuple[float, float | None]]]
+"""The (step, value) pairs of each curve in ascending order. An undefined value is null."""
 
 
 class NaiveScore(TypedDict):

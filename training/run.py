@@ -23,6 +23,7 @@ from tondo.training.candidates.run_candidates import RunCandidates
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.checks.candidate import CANDIDATE_CHECKS, Candidate
 from tondo.training.dataset import Dataset, TrainingFrame
+from tondo.training.definition.recorded_settings import recorded_settings
 from tondo.training.evaluation_page import build_page_data, measured, write_numbers, write_page
 from tondo.training.evaluation_page.importance import tree_importances
 from tondo.training.evaluation_page.remarks import feature_warnings
@@ -44,6 +45,7 @@ from tondo.training.package.validation import prepare_validation
 from tondo.training.progress import Progress, ProgressReporter, ignore_progress
 from tondo.training.provenance import library_versions
 from tondo.training.refit import Refit, refit_notes, refit_on_all_rows, refit_problem, refit_record
+from tondo.training.requirements import pinned_versions
 from tondo.training.results import ModelInputs, NaiveScore
 from tondo.training.rows.forecast_rows import forecast_inputs
 from tondo.training.rows.population import population_inputs
@@ -259,7 +261,8 @@ def _evaluate(
     )
     comparison, naive, defect = verdict.comparison, verdict.naive, ""
     evaluation, measurements, popularity = _measure(stepper, joined_segments, inputs.recommender)
-    notes = _notes(model, inputs, dataset, refit, comparison)
+    notes = _warm_start_notes(context, dataset) + _notes(model, inputs, dataset, refit, comparison)
+    stepper.remarks.extend(_unused_parent_remarks(context, fitted_model))
     if refit:
         defect, package = refit_problem(model, dataset, package, refit.package), refit.package
         fitted_model = replace(fitted_model, seconds=fitted_model.seconds + refit.fitted.seconds)
@@ -285,7 +288,7 @@ def _evaluate(
         naive,
     )
     write_numbers(inputs.folder / _PAGE_DATA_FILE, page_data)
-    draft = _build_draft(context, inputs, dataset, package, resident_bytes)
+    draft = _build_draft(context, inputs, dataset, fitted_model, package, resident_bytes)
     if refit:
         draft = replace(draft, inputs=draft.inputs | refit_record(model, dataset, refit))
     draft = _with_metrics(draft, evaluation, baselines, popularity)
@@ -323,7 +326,11 @@ def _interface_changes(inputs: RunInputs, package: Package) -> list[Finding]:
 def _evaluate_baselines(
     stepper: Stepper, frames: Mapping[str, TrainingFrame], ports: RunPorts
 ) -> dict[str, Evaluation]:
-    baseline_context = replace(stepper.context, trainer=ports.baseline_trainer or ports.trainer)
+    baseline_context = replace(
+        stepper.context,
+        model=replace(stepper.context.model, start_from=""),  # a baseline has other columns
+        trainer=ports.baseline_trainer or ports.trainer,
+    )
     return {
         name: stepper.run_cached(
             f"baseline {name}",
@@ -392,6 +399,26 @@ def _notes(
     return [*notes, *popularity_notes(model, dataset)]
 
 
+def _warm_start_notes(context: RunContext, dataset: Dataset) -> list[str]:
+    if not (reference := context.model.start_from):
+        return []
+    if (parent := context.frame.parent) is None:
+        return [f"This version was trained from scratch, because {reference} has no version yet."]
+    notes = [f"Training continued from {parent.name}."]
+    if dataset.inherited:
+        notes.append(f"{dataset.inherited:,} test rows are left out, since it has learned them.")
+    return notes
+
+
+def _unused_parent_remarks(context: RunContext, fitted_model: FittedModel) -> list[Finding]:
+    if fitted_model.curve or not context.frame.parent_of(context.model):
+        return []
+    if context.model.parameters.get("int8"):  # a compression reuses the trained weights
+        return []
+    text = "start_from has no effect unless the model's train step calls steps.train."
+    return [Finding("ignored-option", text, subject="start_from")]
+
+
 def _apply_gates(
     model: CanvasModel,
     inputs: RunInputs,
@@ -437,7 +464,12 @@ def _apply_gates(
 
 
 def _build_draft(
-    context: RunContext, inputs: RunInputs, dataset: Dataset, package: Package, resident_bytes: int
+    context: RunContext,
+    inputs: RunInputs,
+    dataset: Dataset,
+    fitted_model: FittedModel,
+    package: Package,
+    resident_bytes: int,
 ) -> ModelVersion:
     """Builds the draft version to register. The caller adds the metrics."""
     model, plan, record = context.model, dataset.plan, context.frame.record
@@ -445,6 +477,8 @@ def _build_draft(
     candidates = inputs.recommender.plan if inputs.recommender else None
     service = candidates.plan if candidates else context.frame.plan
     towers = candidates.nearest.model if candidates and candidates.nearest else ""
+    parent, inherited = context.frame.parent_of(model), [*context.frame.inherited]
+    settings = recorded_settings(model, has_rounds=bool(fitted_model.curve))
     return ModelVersion(
         family=model.family,
         digest=package.digest,
@@ -455,12 +489,12 @@ def _build_draft(
             code_digest=inputs.code.digest,
             commit=inputs.code.commit,
             dirty=inputs.code.dirty,
-            parameters=model.settings(),
+            parameters=settings | ({"start_from": parent.name} if parent else {}),
             training_set=str(record.get("id", "")),
             snapshots=dict(record.get("snapshots", {})),
             features={view_plan.role: view_plan.view.fingerprint for view_plan in service.views},
             parents=inputs.parents,
-            environment=library_versions(),
+            environment=library_versions() | pinned_versions(model.requirements),
         ),
         framework=package.manifest.framework,
         runtime=package.manifest.parity.served,
@@ -472,6 +506,7 @@ def _build_draft(
             **(ModelInputs(definition=definition) if definition else ModelInputs()),
             **(ModelInputs(item=candidates.item) if candidates else ModelInputs()),
             **(ModelInputs(towers=towers) if towers else ModelInputs()),
+            **(ModelInputs(inherited=inherited) if inherited else ModelInputs()),
             **inputs.code.version_inputs(),
             **_measurement_inputs(model),
             **population_inputs(model),

@@ -16,6 +16,7 @@ from tondo.training.caching.cache import StepCache, StepOutput
 from tondo.training.caching.code import TracedCode
 from tondo.training.caching.keys import Project, frame_digest, model_for_step, step_cache_key
 from tondo.training.canvas import STEPS, Resources
+from tondo.training.curves import CurveLog, write_curves
 from tondo.training.definition.gpus import call_step
 from tondo.training.errors import TrainingError
 from tondo.training.progress import Progress
@@ -53,7 +54,7 @@ class CacheContext:
 RemoteStepRunner = Callable[[str, Resources, RunContext, Sequence[Any]], Any]
 """A function that runs a step remotely with the given resources, and returns its output.
 
-Raises TrainingError if it fails or exceeds a limit.
+What the step logs goes into the context. Raises TrainingError if it fails or exceeds a limit.
 """
 
 
@@ -76,9 +77,13 @@ class Stepper:
     outputs: dict[str, StepOutput] = field(default_factory=dict)
     done: list[CompletedStep] = field(default_factory=list)
     remarks: list[Finding] = field(default_factory=list)
+    curves: CurveLog = field(default_factory=CurveLog)
 
     def run(self, name: str) -> StepOutput:
-        """Runs a step on the outputs of earlier steps, or returns its cached output."""
+        """Runs a step on the outputs of earlier steps, or returns its cached output.
+
+        Its curves are added to the file in the run's folder, even if it fails.
+        """
         function = getattr(self.context.model, name) or getattr(steps, name)
         code, context, digests = self._dependencies(name)
         resources = self.context.model.step_resources.get(name)
@@ -89,7 +94,20 @@ class Stepper:
                 return _require_output(name, function, call_step(name, function, context, values))
             return _require_output(name, function, self.elsewhere(name, resources, context, values))
 
-        return self._load_or_compute(name, code, context, digests, run_step)
+        curves = None
+        try:
+            output = self._load_or_compute(name, code, context, digests, run_step)
+            curves = output.curves
+            if isinstance(fitted := output.value, FittedModel):
+                self.curves.add_rounds(fitted.curve)
+                if not fitted.seconds:  # no trainer has measured it
+                    output = replace(output, value=replace(fitted, seconds=output.seconds))
+        finally:
+            self.curves.extend(context.logged.data() if curves is None else curves)
+            write_curves(context.folder, self.curves)
+        if name == "prepare":
+            steps.check_test_rows(context, output.value)
+        return output
 
     def run_until(self, last_step: str) -> None:
         """Runs all steps up to and including ``last_step``, storing the results in ``outputs``."""
@@ -99,8 +117,9 @@ class Stepper:
 
     def run_cached(self, name: str, inputs: Sequence[str], compute: Callable[[], Any]) -> Any:
         """Runs ``compute``, caching its result by name, model and input digests."""
-        context = replace(self.context, model=model_for_step(name, self.context.model, ()))
-        code = self.caching.project.code(context.model, name) if self.caching else TracedCode()
+        model = model_for_step(name, self.context.model, ())
+        context = replace(self.context, model=model, logged=CurveLog())
+        code = self.caching.project.code(model, name) if self.caching else TracedCode()
         return self._load_or_compute(name, code, context, inputs, compute).value
 
     def is_cached(self, name: str) -> bool:
@@ -116,10 +135,12 @@ class Stepper:
         if self.caching is not None:
             code = self.caching.project.code(model, name)
             model = model_for_step(name, model, code.names)
-        context = replace(self.context, model=model)
+        context = replace(self.context, model=model, logged=CurveLog())
         digests = [self.outputs[upstream].digest for upstream in _STEP_INPUTS[name]]
         if not digests and self.caching is not None:
             digests = [frame_digest(context.frame)]
+        if parent := context.frame.parent_of(model):
+            digests.append(parent.digest)
         return code, context, digests
 
     def _load_or_compute(
@@ -137,7 +158,8 @@ class Stepper:
         self.context.report(Progress(f"{name} from the cache" if cached_output else name))
         if output is None:
             value = compute()
-            output = StepOutput(value, self._cache_output(name, key, value))
+            output = StepOutput(value, "", context.logged.data(), time.perf_counter() - start_time)
+            output = replace(output, digest=self._cache_output(name, key, output))
         self.done.append(
             CompletedStep(name, cached_output is not None, time.perf_counter() - start_time)
         )
@@ -181,12 +203,18 @@ class Stepper:
             )
         return output
 
-    def _cache_output(self, name: str, key: str, value: Any) -> str:
+    def _cache_output(self, name: str, key: str, output: StepOutput) -> str:
         """Caches an output and returns its digest, or "" if it cannot be cached."""
         if self.caching is None or not key:
             return ""
         try:
-            return self.caching.cache.put(key, value, self.context.model.family)
+            return self.caching.cache.put(
+                key,
+                output.value,
+                self.context.model.family,
+                curves=output.curves,
+                seconds=output.seconds,
+            )
         except (BadInput, OSError) as error:
             reason = error.what if isinstance(error, BadInput) else str(error)
             self.remarks.append(

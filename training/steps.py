@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +14,15 @@ from tondo.features.definitions.plan import select_outputs
 from tondo.features.errors import BadInput
 from tondo.features.system.clock import Clock
 from tondo.training.canvas import CanvasModel
-from tondo.training.dataset import Dataset, Split, TrainingFrame, make_dataset, write_split
+from tondo.training.curves import CurveLog
+from tondo.training.dataset import (
+    Dataset,
+    Split,
+    TrainingFrame,
+    learned_mask,
+    make_dataset,
+    write_split,
+)
 from tondo.training.gates.import_leakage import IMPORTED_KEY
 from tondo.training.head_start import result_of
 from tondo.training.package import Bins, Package, PackageContent, bins_of, write_package
@@ -35,6 +43,7 @@ from tondo.training.package.output_matching import OutputOptions
 from tondo.training.package.package import compiler_for
 from tondo.training.package.runtimes import open_runtime, temporary_model
 from tondo.training.progress import Progress, ProgressReporter
+from tondo.training.requirements import Requirements
 from tondo.training.rows.groups import list_ranks, retrieved_mask
 from tondo.training.rows.population import scoring_grid
 from tondo.training.rows.spilling import release_freed_memory
@@ -51,8 +60,9 @@ from tondo.training.scoring.retrieval import (
 from tondo.training.scoring.segments import segment_rows
 from tondo.training.trainers.modules.spec import network_spec
 from tondo.training.trainers.named_outputs import select_output_columns
-from tondo.training.trainers.offsets import fit_offset
+from tondo.training.trainers.offsets import fit_offset, without_offset
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
+from tondo.training.warm_start.encoding import check_encoding
 
 SAMPLE_ROWS = 200
 
@@ -68,6 +78,11 @@ class RunContext:
     trainer: Trainer
     clock: Clock
     report: ProgressReporter
+    logged: CurveLog = field(default_factory=CurveLog)
+
+    def log(self, step: float, /, **values: float) -> None:
+        """Adds a point to the run's curve of each name, as in ``context.log(epoch, loss=0.3)``."""
+        self.logged.add(step, values)
 
 
 def prepare(context: RunContext) -> Dataset:
@@ -139,6 +154,8 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
         items=item_column_indexes(model, dataset),
         offset=offset.values if offset else None,
         network=network_spec(model, dataset),
+        start=_parent_model(context, dataset),
+        requirements=Requirements(model.requirements),
     )
     context.report(Progress("train", 0, model.rounds, rows=len(dataset.train.label)))
     release_freed_memory()
@@ -148,6 +165,14 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
 
         return export_network(job, fitted, dataset, model.requirements)
     return replace(fitted, model=offset.add_to(fitted.model)) if offset else fitted
+
+
+def _parent_model(context: RunContext, dataset: Dataset) -> bytes:
+    model = context.model
+    if (parent := context.frame.parent_of(model)) is None:
+        return b""
+    check_encoding(model, parent, dataset.columns, dataset.answer)
+    return without_offset(parent.content) if model.offset else parent.content
 
 
 def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Package:
@@ -216,6 +241,17 @@ def check_weights(model: CanvasModel, dataset: Dataset) -> None:
                 f"the prepare step of {model.family} has lost the weights of the {name} rows",
                 f"Give each split's table one row per label, and keep its column {WEIGHT}.",
             )
+
+
+def check_test_rows(context: RunContext, dataset: Dataset) -> None:
+    """Raises BadInput if a custom ``prepare`` step tests on rows that the parent has learned."""
+    model, inherited = context.model, context.frame.inherited
+    if model.prepare and (count := learned_mask(model, inherited, dataset.test.table).sum()):
+        raise BadInput(
+            f"the prepare step of {model.family} chose {count:,} test rows that the version in "
+            "start_from may have learned",
+            "Take the test rows from steps.prepare(context), or add --set start_from=none.",
+        )
 
 
 def _validation_rows(model: CanvasModel, dataset: Dataset) -> Split:

@@ -8,7 +8,7 @@ import shutil
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +19,7 @@ from tondo.features.errors import DamagedData
 from tondo.training.caching.values import ValueWriter, read_value
 from tondo.training.errors import TrainingError
 from tondo.training.package.digest import list_files, tree_digest
+from tondo.training.results import Curves
 
 _RECORD_FILE = "record.json"
 MAX_CACHE_BYTES = 10_000_000_000
@@ -26,10 +27,16 @@ MAX_CACHE_BYTES = 10_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class StepOutput:
-    """A step's return value and its content digest ("" if unknown)."""
+    """A step's return value and its content digest ("" if unknown).
+
+    ``curves`` is what the step logged, and ``seconds`` how long it ran. The digest leaves them out,
+    so that a step which repeats its result keeps the later steps cached.
+    """
 
     value: Any
     digest: str
+    curves: Curves = field(default_factory=dict)
+    seconds: float = 0.0
 
 
 class StepCache:
@@ -56,25 +63,24 @@ class StepCache:
             record = orjson.loads((entry / _RECORD_FILE).read_bytes())
             if _entry_digest(entry, record["value"]) != record["digest"]:
                 raise DamagedData("its digest has changed")
-            return StepOutput(
-                read_value(record["value"], entry / "files", packages), record["digest"]
-            )
+            value = read_value(record["value"], entry / "files", packages)
+            return StepOutput(value, record["digest"], **record.get("details", {}))
         except TrainingError:  # the disk is full, but the entry is intact
             raise
         except Exception as error:
             shutil.rmtree(entry, ignore_errors=True)
             raise DamagedData(f"a cached output was damaged: {error}") from None
 
-    def put(self, key: str, value: Any, family: str = "") -> str:
+    def put(self, key: str, value: Any, family: str = "", **details: Any) -> str:
         """Caches a step output for a model family and returns its content digest.
 
         Raises BadInput if the value cannot be serialized, or OSError if the disk is full. Nothing
-        is cached in either case.
+        is cached in either case. ``details`` are the other fields of its ``StepOutput``.
         """
         with self.new_entry(key) as entry:
             data = ValueWriter(entry / "files").data(value)
             digest = _entry_digest(entry, data)
-            record = {"digest": digest, "value": data, "family": family}
+            record = {"digest": digest, "value": data, "family": family, "details": details}
             (entry / _RECORD_FILE).write_bytes(orjson.dumps(record))
         return digest
 

@@ -177,8 +177,9 @@ def digest_with_environment(*parts: Any) -> str:
 def frame_digest(frame: TrainingFrame) -> str:
     """Returns a digest of a training frame's rows and plan."""
     digest = frame.record.get("digest")
-    files = [digest] if digest else [file_digest(path) for path in frame.paths]
+    files: list[Any] = [digest] if digest else [file_digest(path) for path in frame.paths]
     files += ["refit"] if frame.is_refit else []
+    files += frame.inherited
     return hashlib.sha256(to_canonical_json([files, to_data(frame.plan)])).hexdigest()
 
 

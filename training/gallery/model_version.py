@@ -96,6 +96,17 @@ class ModelVersion:
         """The training label's definition, or "" for versions created by older releases."""
         return str(self.inputs.get("label", ""))
 
+    @property
+    def started_from(self) -> str:
+        """The name of the version in this installation whose training it continued, or ""."""
+        return "" if self.lineage.origin else str(self.lineage.parameters.get("start_from", ""))
+
+    @property
+    def parent_names(self) -> list[str]:
+        """The versions that it was made from. That of a warm start may be in another family."""
+        names = (f"{self.family}:{number}" for number in self.lineage.parents)
+        return [*dict.fromkeys(filter(None, (self.started_from, *names)))]
+
     def package(self, part: str = "") -> str:
         """Returns the address of the package, or of a part such as the ``item`` tower."""
         return f"{self.digest}/{part}" if part else self.digest

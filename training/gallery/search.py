@@ -87,7 +87,7 @@ def searchable_attributes(version: ModelVersion, aliases: Iterable[str]) -> set[
     list_fields = [
         *(("alias", alias) for alias in aliases),
         *(("fingerprint", fingerprint) for fingerprint in lineage.features.values()),
-        *(("parent", f"{version.family}:{parent}") for parent in lineage.parents),
+        *(("parent", name) for name in version.parent_names),
         *(("snapshot", f"{table}@{snapshot}") for table, snapshot in lineage.snapshots.items()),
         *(("table", table) for table in lineage.snapshots),
         *(("view", view) for view in lineage.features),

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,15 +22,16 @@ from tondo.features.errors import DamagedData, NotFound
 from tondo.features.offline.retrieval.splits import EntitySplit, is_in_split
 from tondo.features.offline.training_set import TrainingSet, load_training_set
 from tondo.features.values.timestamps import to_epoch_micros
-from tondo.training.canvas import CanvasModel
-from tondo.training.dataset import Dataset
+from tondo.training.canvas import CanvasModel, RandomSplit
+from tondo.training.dataset import Dataset, learned_mask
 from tondo.training.gallery import ModelVersion
 from tondo.training.gates.import_leakage import version_training_cutoff
-from tondo.training.results import ModelInputs
+from tondo.training.results import InheritedRows, ModelInputs
 from tondo.training.rows.groups import RETRIEVED
 from tondo.training.rows.spine import KNOWN_AT, LABEL
 from tondo.training.rows.times import NO_TIME, times_to_micros
 from tondo.training.rows.weights import WEIGHT
+from tondo.training.warm_start.inherited_rows import merge_inherited
 
 Mask = npt.NDArray[np.bool_]
 TRAINING_CUTOFF_KEY: Final = "learned_until"
@@ -49,15 +50,26 @@ class SeenRows:
         training_set: The training set whose train and validate splits were used.
         is_imported: Whether the version was trained outside Tondo.
         held_out: The held-out model's rows, if the version was refitted on all rows.
+        inherited: The rows that it knows from the versions whose training it continued.
+        has_own_rows: False if its own training rows are known to include no test row.
     """
 
     until: int | None = None
     training_set: TrainingSet | None = None
     is_imported: bool = False
     held_out: SeenRows | None = None
+    inherited: Sequence[InheritedRows] = ()
+    has_own_rows: bool = True
 
     def seen_mask(self, model: CanvasModel, rows: pa.Table) -> tuple[Mask, bool]:
         """Returns a mask of the rows used in training, and whether the mask is certain."""
+        is_inherited = learned_mask(model, self.inherited, rows)
+        if not self.has_own_rows:
+            return is_inherited, True
+        mask, is_certain = self._own_mask(model, rows)
+        return mask | is_inherited, is_certain
+
+    def _own_mask(self, model: CanvasModel, rows: pa.Table) -> tuple[Mask, bool]:
         training_set, time_column = self.training_set, model.spine.time
         if training_set is not None:
             time_column = training_set.time_column
@@ -85,10 +97,60 @@ def load_seen_rows(version: ModelVersion, training_sets: Path) -> SeenRows:
     if version.lineage.training_set:
         with suppress(NotFound, DamagedData):
             training_set = load_training_set(training_sets / version.lineage.training_set)
+    inherited = version.inputs.get("inherited", [])
+
+    def seen_until(end: int | None) -> SeenRows:
+        if end is not None:
+            end = max([end, *(each["until"] for each in inherited if "until" in each)])
+        return SeenRows(end, training_set, inherited=inherited)
+
     refit = version.inputs.get("refit")
-    held_out = SeenRows(refit.get("held_out_until", declared_end), training_set) if refit else None
+    held_out = seen_until(refit.get("held_out_until", declared_end)) if refit else None
     end_time = version.inputs.get(TRAINING_CUTOFF_KEY, None if refit else declared_end)
-    return SeenRows(end_time, training_set, held_out=held_out)
+    return replace(seen_until(end_time), held_out=held_out)
+
+
+def rows_to_inherit(
+    model: CanvasModel, parent: ModelVersion, training_sets: Path, *, has_same_split: bool
+) -> tuple[InheritedRows, ...]:
+    """Returns the rows that a model knows once it starts from ``parent``, before any refit.
+
+    ``has_same_split`` tells the parent's random split if its training set is gone.
+    """
+    seen, parameters = load_seen_rows(parent, training_sets), parent.lineage.parameters
+    if seen.held_out is not None and not model.refits_all:
+        return merge_inherited([*seen.inherited, *_describe(seen.until, seen.until)])
+    seen, is_refit = seen.held_out or seen, parameters.get("refit") is True
+    if seen.until is not None:
+        fitted_until = seen.until if is_refit else parameters.get("train_until", seen.until)
+        return merge_inherited([*seen.inherited, *_describe(fitted_until, seen.until)])
+    splits: Any = seen.training_set.splits if seen.training_set else {}
+    if not splits and has_same_split and isinstance(model.split, RandomSplit):
+        splits = model.split.bounds()
+    until = _newest_time(seen.training_set)
+    entries = _describe(until, until)
+    if isinstance(validate := splits.get("validate"), EntitySplit):
+        for entry in entries:
+            entry["by"], entry["seed"] = [*validate.columns], validate.seed
+            entry["buckets"] = validate.first if entry["fitted"] and not is_refit else validate.end
+    return merge_inherited([*seen.inherited, *entries])
+
+
+def _describe(fitted_until: int | None, until: int | None) -> list[InheritedRows]:
+    return [
+        {"fitted": is_fitted} if end is None else {"fitted": is_fitted, "until": end}
+        for is_fitted, end in ((True, fitted_until), (False, until))
+    ]
+
+
+def _newest_time(training_set: TrainingSet | None) -> int | None:
+    if training_set is None or (time_column := training_set.time_column) == ARRIVAL_COLUMN:
+        return None
+    try:
+        names = {time_column, KNOWN_AT}.intersection(pq.read_schema(training_set.spine).names)
+        return _cutoff(time_column, [pq.read_table(training_set.spine, columns=[*names])])
+    except OSError, pa.ArrowInvalid:
+        return None
 
 
 def training_cutoff_override(model: CanvasModel, dataset: Dataset) -> ModelInputs:
@@ -101,7 +163,11 @@ def training_cutoff_override(model: CanvasModel, dataset: Dataset) -> ModelInput
 
 def knowledge_cutoff(model: CanvasModel, tables: Sequence[pa.Table]) -> int | None:
     """Returns the time (UTC µs) up to which rows and their labels reach; None if it is unknown."""
-    time_column, ends = model.spine.time, []
+    return _cutoff(model.spine.time, tables)
+
+
+def _cutoff(time_column: str, tables: Sequence[pa.Table]) -> int | None:
+    ends = []
     for table in tables:
         if time_column not in table.column_names:
             return None

@@ -138,8 +138,10 @@ class LightGBMTrainer(ResumableTrainer):
         should_truncate = job.early_stopping and not _must_restart(job)
         best_index = best_round(curve, job.metric) if should_truncate else len(curve) - 1
         booster = lightgbm.Booster(model_str=last.model.decode())
+        parent = _load_booster(job.start)
+        rounds = (parent.current_iteration() if parent else 0) + best_index + 1
         return FittedModel(
-            model=_strip_parameters(booster.model_to_string(num_iteration=best_index + 1)),
+            model=_strip_parameters(booster.model_to_string(num_iteration=rounds)),
             best_round=best_index,
             curve=last.curve,
             seconds=seconds,
@@ -166,10 +168,14 @@ def _train_block(rows: LoadedRows, job: TrainingJob, callback: _RoundCallback) -
         valid_sets=[rows.validate],
         valid_names=["validate"],
         feval=_metric_function(job, rows),
-        init_model=lightgbm.Booster(model_str=start.model.decode()) if start.model else None,
+        init_model=_load_booster(start.model or job.start),
         callbacks=[callback],
     )
     return callback.last
+
+
+def _load_booster(model: bytes) -> lightgbm.Booster | None:
+    return lightgbm.Booster(model_str=model.decode()) if model else None
 
 
 class _RoundCallback:

@@ -93,6 +93,14 @@ class Offset:
         return {n: each.tolist() for n, each in arrays.items()} | {n: [] for n in categories}
 
 
+def without_offset(model: bytes) -> bytes:
+    """Reverses ``Offset.add_to``."""
+    import xgboost
+
+    booster = xgboost.Booster(model_file=bytearray(model))
+    return bytes(booster[: booster.num_boosted_rounds() - 1].save_raw("ubj"))
+
+
 def fit_offset(name: str, dataset: Dataset) -> Offset:
     """Chooses the levels of an input. Raises BadInput unless it is a number with values."""
     inputs, column = input_names(dataset.columns), name.replace(":", "__")

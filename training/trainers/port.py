@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -13,6 +13,7 @@ from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Floats32, Matrix
 from tondo.training.package.columns import MatrixColumn
 from tondo.training.progress import ProgressReporter
+from tondo.training.requirements import Requirements
 from tondo.training.trainers.modules.spec import NetworkSpec
 from tondo.training.trainers.packed_files import PackedFiles
 
@@ -33,8 +34,11 @@ class TrainingJob:
         offset: Returns what was subtracted from the labels of these rows, if anything.
         network: The user's own network, which is trained instead of a built-in one.
         start: The model file, or the weights, of the version whose training continues.
+        requirements: The packages that the job's code imports.
     """
 
+    # The first field is unpickled first, so a worker has the packages before it loads the code.
+    requirements: Requirements = field(default=Requirements(), kw_only=True)
     name: str
     train: Path
     validate: Path

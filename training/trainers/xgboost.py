@@ -130,6 +130,7 @@ class LocalTrainer(ResumableTrainer):
 
     def _load_cached_rows(self, job: TrainingJob) -> LoadedRows:
         bin_settings = [job.parameters.get(name) for name in ("tree_method", "max_bin", "device")]
+        bin_settings.append(bool(job.start))
         files = [(path, path.stat()) for path in (job.train, job.validate)]
         file_stats = [(path, stat.st_mtime_ns, stat.st_size) for path, stat in files]
         cache_key = file_stats, job.threads, [*job.categories], bin_settings, _is_native(job)
@@ -168,7 +169,7 @@ class LocalTrainer(ResumableTrainer):
         while not _is_finished(checkpoint, job):
             with _translate_xgboost_errors(job):
                 if booster is None or _uses_sampling(job):
-                    model = bytearray(checkpoint.model) if checkpoint.model else None
+                    model = bytearray(checkpoint.model or job.start) or None
                     parameters = _build_parameters(job, checkpoint.rounds)
                     booster = xgboost.Booster(
                         parameters, [rows.train, rows.validate], model_file=model
@@ -193,7 +194,8 @@ class LocalTrainer(ResumableTrainer):
             else last.rounds - 1
         )
         booster = xgboost.Booster(model_file=bytearray(last.model))
-        model = bytes(booster[: best_index + 1].save_raw("ubj"))
+        parent_rounds = booster.num_boosted_rounds() - last.rounds
+        model = bytes(booster[: parent_rounds + best_index + 1].save_raw("ubj"))
         return FittedModel(
             model,
             best_index,
@@ -222,11 +224,12 @@ def _build_dmatrix(
     """Builds a DMatrix. Training rows are binned to save memory.
 
     Only the default tree method supports binning and gives the same model with external memory,
-    which is used for on-disk rows.
+    which is used for on-disk rows. A parent's trees split between other bins, so they need the
+    exact values.
     """
     rows, options = sort_by_group(rows), dict[str, Any](nthread=job.threads)
     uses_hist = job.parameters.get("tree_method", _TREE_METHOD) == _TREE_METHOD
-    is_binned = is_training and uses_hist
+    is_binned = is_training and uses_hist and not job.start
     if any(job.categories):
         options["enable_categorical"] = True
     if is_binned and "max_bin" in job.parameters:

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
         production_model_file,
         uploaded_project,
     )
+    from .service.parents import restore_parent
     from .service.promoting import (
         Promotion,
         check_version,

@@ -13,10 +13,12 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.catalog.run_phases import ACTIVE_PHASES, CANCELLED, FAILED
 from tondo.app.client.arguments import (
     DurationLike,
+    format_version_arg,
     is_model,
     stringify_values,
 )
 from tondo.app.client.calls import Client
+from tondo.app.client.display import to_frame
 from tondo.app.client.summarized import as_run
 from tondo.app.errors import AppError, TondoError, Usage
 from tondo.app.installation.cluster import in_ray_job
@@ -29,6 +31,8 @@ from tondo.features.system.progress import ProgressCallback, ignore_progress
 from tondo.features.system.project_folders import model_files
 
 if TYPE_CHECKING:
+    import pandas as pd
+
     from tondo.app.models.runs.results import FinishedRun, ResultOnlyKeys, RunDetails
     from tondo.training.canvas import CanvasModel
 
@@ -253,6 +257,34 @@ class RunMethods(Client):
     def run(self, name: str) -> RunDetails:
         """Returns a run's details. ``name`` is its ID, an ID suffix or its model version."""
         return as_run(self._show_run(name), self)
+
+    def curves(self, run: str | Mapping[str, Any]) -> pd.DataFrame:
+        """Returns what a run's trainer and steps logged, with a row for each round or epoch.
+
+        Args:
+            run: A result of ``train``, a run ID or a version.
+        """
+        by_step: dict[float, dict[str, float | None]] = {}
+        for name, points in self._run_details(run).get("curves", {}).items():
+            for step, value in points:
+                by_step.setdefault(step, {})[name] = value
+        steps = sorted(by_step)
+        frame = to_frame(by_step[step] for step in steps).astype(float)
+        return frame.set_axis(steps).rename_axis("step")
+
+    def compare_curves(self, *runs: str | Mapping[str, Any], out: str | Path) -> Path:
+        """Writes a chart of each curve, with a line for each run. Returns the file's path.
+
+        Args:
+            *runs: Results of ``train``, run IDs or versions.
+            out: A ``.html`` file, or ``.md`` or ``.json`` for the numbers.
+        """
+        from tondo.app.models.runs.service.curve_report import write_curve_report
+
+        return write_curve_report(Path(out), [*map(self._run_details, runs)])
+
+    def _run_details(self, run: str | Mapping[str, Any]) -> RunDetails:
+        return self.run(run if isinstance(run, str) else run.get("run") or format_version_arg(run))
 
     def follow_run(self, name: str, advance: ProgressCallback = ignore_progress) -> RunDetails:
         """Waits for a run to finish, reporting progress to ``advance``. Returns its details."""

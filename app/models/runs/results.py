@@ -4,7 +4,7 @@ from typing import Any, NotRequired, TypedDict, final
 
 from tondo.features.findings.finding import FindingData
 from tondo.training.backtest.results import BacktestResult
-from tondo.training.results import NaiveScore, TuningSummary
+from tondo.training.results import Curves, NaiveScore, TuningSummary
 
 
 class StartedRun(TypedDict):
@@ -128,6 +128,7 @@ class RunOutputs(TypedDict, total=False):
     error: RunError
     result: TrainingResult
     search: TuningSummary
+    curves: Curves
     data: RunTrainingSet
     features: dict[str, str]
     environment: dict[str, str]

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 
@@ -25,6 +25,7 @@ from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.models.inspection.service.evaluations import read_evaluation
 from tondo.app.models.runs import SERVED_FEATURES_FILE
 from tondo.features.offline.retrieval.splits import (
+    EntitySplit,
     Split,
     is_in_split,
     parse_split,
@@ -43,6 +44,7 @@ from tondo.training.rows.spine import KNOWN_AT, LABEL
 from tondo.training.rows.weights import row_weights
 from tondo.training.scoring.metrics import Outcomes, measure
 from tondo.training.scoring.retrieval import ItemRankRuntime, select_items
+from tondo.training.warm_start.inherited_rows import inherited_mask
 
 
 @dataclass(frozen=True, eq=False)
@@ -138,10 +140,14 @@ def load_holdout(platform: MetadataAndLake, caller: Identity, version: ModelVers
         rows, items = _read_test_rows(path, names, time, splits, package.manifest.answer)
     except NotFound, FileNotFoundError:
         raise missing from None
-    if not rows.num_rows:
-        raise missing
     names = [name for name in names if not name.startswith("__")]
     holdout = Holdout(version, evaluation, registered, package, training_set, rows, names, items)
+    if inherited := version.inputs.get("inherited"):
+        entities = splits["test"].columns if isinstance(splits["test"], EntitySplit) else ()
+        is_learned = inherited_mask(inherited, rows, time, entities, holdout.group)
+        holdout = replace(holdout, rows=rows.filter(~is_learned))
+    if not holdout.rows.num_rows:
+        raise missing
     definition = version.inputs.get("definition")
     if (not definition or "prepare" in definition) and not _reproduces_run(holdout):
         raise BadInput(

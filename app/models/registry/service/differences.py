@@ -53,7 +53,7 @@ def measure_difference(
             f"Compare their lists in Python: store.compare_runs({first.name!r}, {second.name!r})",
         )
     advance("load test rows", 0, 0)
-    with restore_run_inputs(platform, newer) as run:
+    with restore_run_inputs(platform, newer, is_for_training=False) as run:
         dataset = (run.model.prepare or steps.prepare)(run.context(run.model, platform.clock))
         test_split = dataset.test
         older_package = packages[older.name]

@@ -236,7 +236,7 @@ def _build_imported_version(source: ModelVersion, bundle: Bundle) -> ModelVersio
     origin: ModelOrigin = {
         "version": source.name,
         "key": bundle.signer,
-        "parents": [f"{source.family}:{number}" for number in source_lineage.parents],
+        "parents": source.parent_names,
         "held": bundle.record["held"],
         "imported_by": whoami(),
     }

@@ -89,6 +89,7 @@ def plan_pruning(platform: MetadataAndLake, keep: int, older_than: int) -> Pruni
         list[tuple[ModelVersion, str]](),
         dict[str, int](),
     )
+    warm_starts: list[ModelVersion] = []
     with platform.catalog() as catalog, platform.gallery() as gallery:
         for family in gallery.families():
             versions = gallery.list(family)
@@ -107,7 +108,16 @@ def plan_pruning(platform: MetadataAndLake, keep: int, older_than: int) -> Pruni
                 for digest in digests
                 if not _referencing_versions(gallery, digest)
             }
+            warm_starts += (version for version in unpruned_versions if version.started_from)
         names_to_prune = {version.name for version, reason in retention_reasons if not reason}
+        children = {  # this adds the parents in other families
+            each.started_from: f"parent of {each.name}"
+            for each in warm_starts
+            if each.name not in names_to_prune
+            and not each.started_from.startswith(f"{each.family}:")
+        }
+        retention_reasons = [(v, why or children.get(v.name, "")) for v, why in retention_reasons]
+        names_to_prune -= children.keys()
 
         def sharing_reason(version: ModelVersion) -> str:
             """Returns a reason to retain the package if a retained version shares it."""

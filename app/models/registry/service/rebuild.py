@@ -30,6 +30,7 @@ from tondo.app.models.runs import (
     model_file,
     new_run_id,
     new_standalone_usage_file,
+    restore_parent,
     track_usage,
     training_slot,
     uploaded_project,
@@ -51,6 +52,7 @@ from tondo.training.candidates.resolution import ranker_plan
 from tondo.training.canvas import CanvasModel
 from tondo.training.compression.distillation import SERVED_ROWS_KEY, STUDENT_OF_KEY, build_student
 from tondo.training.dataset import TrainingFrame
+from tondo.training.definition.recorded_settings import with_recorded_settings
 from tondo.training.earlier_packages import with_legacy_baseline, without_rounding_check
 from tondo.training.gallery import MemoryGallery, ModelVersion
 from tondo.training.package import Package
@@ -90,11 +92,13 @@ class RecordedRun:
 
 
 @contextmanager
-def restore_run_inputs(platform: MetadataAndLake, version: ModelVersion) -> Iterator[RecordedRun]:
+def restore_run_inputs(
+    platform: MetadataAndLake, version: ModelVersion, *, is_for_training: bool = True
+) -> Iterator[RecordedRun]:
     """Temporarily restores the code and training rows that produced a version.
 
-    Raises NotFound if an input is missing, Conflict if rows were erased, and BadInput if the
-    version was imported.
+    Only training needs the parent of a warm start. Raises NotFound if an input is missing, Conflict
+    if rows were erased or the parent was pruned, and BadInput if the version was imported.
     """
     lineage = version.lineage
     if version.framework == "language":
@@ -115,9 +119,12 @@ def restore_run_inputs(platform: MetadataAndLake, version: ModelVersion) -> Iter
         service = _restore_plan(platform, version, file)
         record = {"id": lineage.training_set, "snapshots": lineage.snapshots}
         frame = TrainingFrame(service, (_restore_rows(platform, version, folder),), record)
-        model = load_model(file).with_settings({"refit": False, **lineage.parameters})
+        model = with_recorded_settings(load_model(file), lineage.parameters)
         model = replace(model, family=version.family, service=version.service)
         model = _restore_train_step(platform, version, model)
+        frame = replace(frame, inherited=tuple(version.inputs.get("inherited", ())))
+        if is_for_training:
+            frame = replace(frame, parent=restore_parent(platform, model, version))
         if model.candidates:
             columns = (model.columns or {}).values()
             frame = replace(frame, plan=ranker_plan(model.candidates, service, columns))
@@ -345,7 +352,8 @@ def _fallback_reason(platform: MetadataStores, version: ModelVersion) -> str:
 def _digest_mismatch_error(
     platform: MetadataStores, version: ModelVersion, new_package: Package
 ) -> DamagedData:
-    recorded_env, current_env = version.lineage.environment, library_versions()
+    recorded_env = version.lineage.environment
+    current_env = library_versions(*recorded_env)
     # Ignore libraries that were not recorded, since their earlier versions are unknown.
     env_changes = [
         f"{name} {recorded_env[name]} → {current_env.get(name, 'missing')}"

@@ -335,8 +335,7 @@ def search(
 
 def version_lineage(gallery: Gallery, version: ModelVersion) -> ModelLineage:
     """Returns a version's inputs and the versions derived from it."""
-    parents = [f"{version.family}:{number}" for number in version.lineage.parents]
-    sources: ModelSources = {**_provenance(version.lineage), "parents": parents}
+    sources: ModelSources = {**_provenance(version.lineage), "parents": version.parent_names}
     children = gallery.search(registry.having("parent", version.name))
     names = [child.name for child in reversed(children)]
     return {"version": version.name, "madeFrom": sources, "parentOf": names}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -19,7 +20,7 @@ from tondo.app.terminal.text import (
 )
 
 if TYPE_CHECKING:
-    from tondo.app.models.runs.results import ListedRun, RunComparison, RunState
+    from tondo.app.models.runs.results import ListedRun, RunComparison, RunDetails, RunState
 
 app = typer.Typer(help="Find, compare and cancel training runs.", no_args_is_help=True)
 
@@ -72,21 +73,27 @@ def list_runs(
 def show(run: RunArgument, output: OutputOption = Output.table) -> None:
     """Show a run's details."""
     data = current_client().run(run)
-    show_result(
-        data, output, lambda: format_yaml({**data, "began": format_short_time(data["began"])})
-    )
+    show_result(data, output, lambda: _format_details(data))
 
 
 @app.command()
 def compare(
     names: Annotated[list[str], typer.Argument(metavar="RUN RUN…", help="Two or more runs.")],
     equal: Annotated[bool, typer.Option("--equal", help="Include equal values.")] = False,
+    out: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="Write the runs' curves to a .html, .md or .json file."),
+    ] = None,
     output: OutputOption = Output.table,
 ) -> None:
     """Compare the parameters, code, data and metrics of runs."""
     from tondo.app.models.runs.service import run_search
 
     runs = [current_client().run(name) for name in names]
+    if out is not None:
+        from tondo.app.models.runs.service.curve_report import write_curve_report
+
+        write_curve_report(out, runs)
     data = run_search.compare(runs)
     show_result(data, output, lambda: _format_comparison(names, data, show_equal=equal))
 
@@ -116,6 +123,16 @@ def cancel(run: RunArgument, output: OutputOption = Output.table) -> None:
     with progress(f"cancel {name}"):
         row = current_client().cancel_run(name)
     show_result(row, output, lambda: _format_status(row))
+
+
+def _format_details(run: RunDetails) -> str:
+    shortened: dict[str, object] = {"began": format_short_time(run["began"])}
+    if "curves" in run:
+        shortened["curves"] = {
+            name: f"{format_cell(points[-1][1])} at step {points[-1][0]}"
+            for name, points in run["curves"].items()
+        }
+    return format_yaml({**run, **shortened})
 
 
 def _format_status(row: RunState) -> str:

@@ -10,9 +10,8 @@ import pyarrow.compute as pc
 
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.errors import BadInput, NotFound, TondoError, Unavailable
-from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.stores.metadata import MetadataStores
-from tondo.app.models.runs.service.model_files import find_project_dir
+from tondo.app.models.runs.service.parents import find_sibling_family
 from tondo.app.models.runs.service.rows import RowSource, create_pinned_join
 from tondo.app.projects.user_code import store_plan_functions
 from tondo.features.definitions.plan import ServicePlan
@@ -68,19 +67,13 @@ def _find_towers(
     platform: MetadataStores, model: CanvasModel, file: Path, name: str
 ) -> ModelVersion:
     family, _, number = name.replace("@", ":").partition(":")
-    with platform.catalog() as catalog:
-        ranker = catalog.find("ModelFamily", model.family)
-        project = ranker.resource.project if ranker else detect_project(find_project_dir(file))
-        names = platform.names("ModelFamily")
-        family = names.find_stored_name(project, "ModelFamily", family) or family
-        stored = catalog.find("ModelFamily", family)
-    if stored and stored.resource.project != project:  # its weights would be copied
+    if (stored_name := find_sibling_family(platform, model, file, family)) is None:
         raise NotFound(
             f"Nearest: model {family!r} not found in the project of {model.family}",
             "Train the towers in the same project.",
         )
     with platform.gallery() as gallery:
-        return gallery.get(family, int(number) if number.isdecimal() else number or CHAMPION)
+        return gallery.get(stored_name, int(number) if number.isdecimal() else number or CHAMPION)
 
 
 def read_pairs(

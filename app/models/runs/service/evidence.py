@@ -33,12 +33,19 @@ def seen_rows_of(
     home: Home, model: CanvasModel, code: CodeState, version: ModelVersion
 ) -> SeenRows | None:
     """Returns the rows that a version has learned, or None if they include no test row."""
-    lineage, split = version.lineage, version.inputs.get("definition", {}).get("split")
+    lineage = version.lineage
     is_from_export = lineage.origin and IMPORTED_KEY not in lineage.parameters
     # A random split assigns an entity by its hash, so all installations hold out the same.
-    if is_from_export and model.split.columns and split and split == code.definition.get("split"):
-        return None
+    if is_from_export and model.split.columns and has_same_split(code, version):
+        inherited = version.inputs.get("inherited")
+        return SeenRows(inherited=inherited, has_own_rows=False) if inherited else None
     return load_seen_rows(version, home.training_sets)
+
+
+def has_same_split(code: CodeState, version: ModelVersion) -> bool:
+    """Whether a version's file declared the split that the code does."""
+    split = version.inputs.get("definition", {}).get("split")
+    return bool(split) and split == code.definition.get("split")
 
 
 def run_objections(platform: MetadataStores, family: str, file: Path) -> Objections:

@@ -46,6 +46,7 @@ from tondo.features.system.shared_files import FileShare, SharedFiles, open_shar
 from tondo.training import steps
 from tondo.training.caching.cache import StepCache
 from tondo.training.canvas import STEPS, Resources
+from tondo.training.curves import read_curves, write_curves
 from tondo.training.dataset import TrainingFrame
 from tondo.training.definition.gpus import call_step
 from tondo.training.definition.task_options import task_options
@@ -97,6 +98,7 @@ class IsolatedStepRunner:
             status, exceeded_limit = self._run_task(self.connected(), process, folder, context)
         if (folder / _WORKERS_FILE).exists():
             count(ComputeTime(**orjson.loads((folder / _WORKERS_FILE).read_bytes())))
+        context.logged.extend(read_curves(folder))
         if exceeded_limit:
             hint = f"Raise the limit in step_resources, or reduce the work in {step}."
             raise TrainingError(f"step {step} {exceeded_limit}", hint)
@@ -246,9 +248,11 @@ def _run_step(folder: Path, request: Mapping[str, Any]) -> None:
     )
     step_function = getattr(model, request["step"]) or getattr(steps, request["step"])
     inputs = [load_value(f"input-{number}") for number in range(request["inputs"])]
-    values.put(
-        "output", call_step(request["step"], step_function, context, inputs, has_gpu=has_gpu)
-    )
+    try:
+        output = call_step(request["step"], step_function, context, inputs, has_gpu=has_gpu)
+    finally:
+        write_curves(folder, context.logged)
+    values.put("output", output)
 
 
 def _main(folder: Path) -> int:

@@ -38,12 +38,18 @@ from tondo.app.models.runs.service.candidates import read_pairs
 from tondo.app.models.runs.service.cluster_fit import check_schedulable
 from tondo.app.models.runs.service.compute_usage import USAGE_FILE, Usage, track_usage
 from tondo.app.models.runs.service.costs import run_costs
-from tondo.app.models.runs.service.evidence import build_check, run_objections, seen_rows_of
+from tondo.app.models.runs.service.evidence import (
+    build_check,
+    has_same_split,
+    run_objections,
+    seen_rows_of,
+)
 from tondo.app.models.runs.service.isolated_steps import IsolatedStepRunner
+from tondo.app.models.runs.service.parents import pin_parent
 from tondo.app.models.runs.service.project_edits import ProjectEdits, find_project_edits
 from tondo.app.models.runs.service.request import RunRequest
 from tondo.app.models.runs.service.rows import RowSource
-from tondo.app.models.runs.service.run_rights import check_run_rights
+from tondo.app.models.runs.service.run_rights import check_parent_rights, check_run_rights
 from tondo.app.models.runs.service.run_sharing import run_exchange
 from tondo.app.models.runs.service.runs import record_run
 from tondo.app.models.runs.service.trainers import (
@@ -85,16 +91,19 @@ from tondo.training.checks.signature_columns import (
 )
 from tondo.training.definition.gpus import check_gpu_requests
 from tondo.training.definition.parameters import check_parameters
+from tondo.training.definition.recorded_settings import recorded_settings
 from tondo.training.definition.spine_checks import spine_warnings
 from tondo.training.gallery import Gallery, ModelVersion, aliases_of
 from tondo.training.gates.comparison import frame_for_service
 from tondo.training.gates.import_leakage import IMPORTED_KEY
 from tondo.training.gates.label_change import VersionLabel, describe_label_change
+from tondo.training.gates.learned_rows import rows_to_inherit
 from tondo.training.gates.promotion import Decision, Hold, Promote
 from tondo.training.naive.knowledge import reads_history
 from tondo.training.package.mlflow import unpack_model
 from tondo.training.progress import Progress
 from tondo.training.provenance import CodeState
+from tondo.training.requirements import check_loaded_versions
 from tondo.training.rows.label_gaps import split_gaps, split_with_gaps
 from tondo.training.rows.labeled_spine import LabeledSpine
 from tondo.training.rows.learnable_rows import check_excluded_columns, with_fixed_split
@@ -104,6 +113,7 @@ from tondo.training.run_inputs import RunInputs
 from tondo.training.stepping import CacheContext
 from tondo.training.trainers.port import LazyTrainer, Trainer
 from tondo.training.tuning.trial import add_to_report
+from tondo.training.warm_start.loading import load_parent
 
 _RECORDED_FIELDS: Final = (
     "version",
@@ -256,6 +266,7 @@ class Run:
         if self.request.file is not None:
             return self._import_file(self.request.file)
         model, step_cache = self.model, self._open_step_cache()
+        check_loaded_versions(model.family, model.requirements)
         check_parameters(model, step_cache.cache if step_cache else None)
         if model.without and self.recorded_inputs is None:
             check_excluded_columns(model, self._row_source.resolve_plans()[model.service])
@@ -319,7 +330,9 @@ class Run:
         gallery = ControlledGallery(self.platform, self.commands)
         ports = self._build_ports(gallery)
         champion = self.champion if self.recommender else self._find_champion(gallery)
-        model, inputs = self.model, self._build_inputs(gallery, champion)
+        with_parent = self._prepare_warm_start()
+        model, new_inputs = self.model, self._build_inputs(gallery, champion)
+        inputs = with_parent(new_inputs)
         if self.request.is_trial:
             work = partial(
                 run_result.run_trial, self.request.last or STEPS[-1], self.request.sample
@@ -336,7 +349,8 @@ class Run:
                 self._exchange,
                 self._executor,
             )
-        digest = run_result.inputs_digest(model, inputs)
+        # Without the parent, or each promotion would make the same rows look new to a schedule.
+        digest = run_result.inputs_digest(model, new_inputs)
         if self.request.if_new and (
             existing_version := run_result.version_with_inputs(self.platform, digest)
         ):
@@ -364,6 +378,23 @@ class Run:
             views_to_materialize = []
         return run_result.registered_result(
             result, self.request.run_id, is_promoted, views_to_materialize, digest
+        )
+
+    def _prepare_warm_start(self) -> Callable[[RunInputs], RunInputs]:
+        """Loads the parent before the join, which takes long. The result adds it to the inputs."""
+        platform, model = self.platform, self.model
+        is_needed = model.start_from and self.recorded_inputs is None
+        if not is_needed or not (version := pin_parent(platform, model, self.file, self.folder)):
+            return lambda inputs: inputs
+        check_parent_rights(platform, self.request, version)
+        parent = load_parent(model, version, platform.package(version.digest))
+        is_same = has_same_split(self.code, version)
+        rows = rows_to_inherit(model, version, platform.home.training_sets, has_same_split=is_same)
+        numbers = [version.version] if version.family == model.family else []
+        return lambda inputs: replace(
+            inputs,
+            frames={n: replace(f, parent=parent, inherited=rows) for n, f in inputs.frames.items()},
+            parents=tuple(dict.fromkeys([*numbers, *inputs.parents])),
         )
 
     def _with_comparison_rows(self, inputs: RunInputs) -> RunInputs:
@@ -581,7 +612,7 @@ class Run:
         code = self.code
         base_detail = {
             "by": self.request.by or whoami(),
-            "parameters": self.model.settings(),
+            "parameters": recorded_settings(self.model),
             "code": {"digest": code.digest, "commit": code.commit, "dirty": code.dirty},
             "table": self.model.spine.place,
             **({"draft": True} if self.drafts else {}),

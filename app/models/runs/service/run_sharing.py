@@ -56,8 +56,8 @@ def share_project(share: FileShare, model_file: Path, home: Path) -> SharedProje
 
 
 def has_custom_steps(model: CanvasModel) -> bool:
-    """Whether running the model needs its project's code."""
-    return bool(model.code_fields)
+    """Whether running the model needs its project's code, or the packages that loading it adds."""
+    return bool(model.code_fields or model.requirements)
 
 
 def without_steps(model: CanvasModel) -> CanvasModel:

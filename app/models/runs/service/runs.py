@@ -55,6 +55,7 @@ from tondo.app.times import format_time
 from tondo.features.durations import SECOND
 from tondo.features.findings import Finding
 from tondo.features.findings.results import convert_stored, read_findings
+from tondo.training.curves import read_curves
 from tondo.training.gallery import Gallery, ModelVersion
 
 _CANCEL_TIMEOUT_S, _POLL_INTERVAL_S = 60.0, 0.25
@@ -108,6 +109,8 @@ def describe(platform: MetadataStores, run: StoredResource) -> RunDetails:
 
         with suppress(FileNotFoundError):  # only searches have trials
             outputs["search"] = read_trials(folder)
+    if run.status.phase not in ACTIVE_PHASES and (curves := read_curves(folder)):
+        outputs["curves"] = curves
     if version is not None:
         lineage = version.lineage
         outputs |= {

@@ -19,6 +19,7 @@ from tondo.features.findings import Finding
 from tondo.features.language.expressions import col
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.gpus import without_train_resources
+from tondo.training.definition.metrics import not_loaded
 from tondo.training.gates.import_leakage import CUTOFF_KEY, IMPORTED_KEY
 from tondo.training.package import MatrixColumn, matrix_columns
 from tondo.training.package.answer import SCALAR_KINDS, Answer
@@ -227,9 +228,19 @@ def _with_numeric_columns(
 def with_import_metadata(
     model: CanvasModel, file: Path, training_cutoff: int | None
 ) -> CanvasModel:
-    """Returns a copy of the model with import metadata as parameters and baselines removed."""
+    """Returns a copy of the model with import metadata, and without what only a training uses."""
     parameters = {"objective": model.objective, IMPORTED_KEY: file.name}
     if training_cutoff is not None:
         parameters[CUTOFF_KEY] = format_time(training_cutoff)
     refit = False if model.refits_all else model.refit
-    return replace(model, parameters=parameters, baselines=(), refit=refit)
+    return replace(
+        model,
+        parameters=parameters,
+        baselines=(),
+        refit=refit,
+        start_from="",
+        module=None,
+        loss=None,
+        encodings={},
+        train=model.train or not_loaded,  # outputs of different kinds need a module or a step
+    )

@@ -14,8 +14,8 @@ from tondo.features.values.yaml_text import parse_unquoted, read_yaml_text, unqu
 
 _STRING_SETTINGS = ("baselines", "without")
 """Settings whose values are always parsed as strings, even if they look like numbers."""
-_TEXT_SETTINGS = ("prompt", "system")
-"""A language model's templates, whose braces, colons and quotes must not be read as YAML."""
+_TEXT_SETTINGS = ("prompt", "system", "start_from")
+"""Templates and references, whose braces, colons, quotes and @ must not be read as YAML."""
 _INTEGER_SETTINGS = ("rounds", "early_stopping", "report_every", "seed")
 
 
@@ -25,6 +25,8 @@ def parse_training_settings(raw_values: Mapping[str, str]) -> dict[str, Any]:
 
 
 def _parse_setting(name: str, text: str) -> Any:
+    if name == "start_from" and text in ("None", "null"):
+        return ""
     if name in _TEXT_SETTINGS:
         return text
     try:

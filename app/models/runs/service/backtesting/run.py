@@ -58,9 +58,12 @@ class BacktestRun(Run):
                 "test_until=TIME",
             )
         start_time = time.perf_counter()
-        model = replace(model, baselines=())
+        has_parent = bool(model.start_from)  # which may know a fold's future
+        model = replace(model, baselines=(), start_from="")
         with work_folder(self.folder) as folder, ExitStack() as stack:
             result = replace(self, model=model)._backtest(folder, stack)
+        if has_parent:
+            result["training_rows"] += " Each fold is trained from scratch, without start_from."
         run_folder.commit(self.folder)
         result["seconds"] = round(time.perf_counter() - start_time, 3)
         return {

@@ -36,6 +36,7 @@ from tondo.features.system.extras import is_module_missing, module_install_hint
 from tondo.features.values.number_text import format_score
 from tondo.genai_gateway.guardrails.personal import create_pii_detector
 from tondo.training.dataset import TrainingFrame, split_rows
+from tondo.training.definition.recorded_settings import recorded_settings
 from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion, aliases_of
 from tondo.training.gates.learned_rows import load_seen_rows
 from tondo.training.gates.promotion import Hold, Promote
@@ -240,7 +241,7 @@ class LanguageRun(Run):
             "version": version.version,
             "digest": version.digest,
             "metrics": overall_test_metrics(version),
-            "parameters": model.settings(),
+            "parameters": recorded_settings(model),
             "champion": None if isinstance(comparison, str) else comparison.champion.metrics(),
             "notCompared": comparison if isinstance(comparison, str) else "",
             "promotable": isinstance(decision, Promote),
@@ -290,7 +291,7 @@ class LanguageRun(Run):
                 code_digest=code.digest,
                 commit=code.commit,
                 dirty=code.dirty,
-                parameters=model.settings(),
+                parameters=recorded_settings(model),
                 training_set=str(frame.record["id"]),
                 snapshots=dict(frame.record["snapshots"]),
                 features={each.role: each.view.fingerprint for each in plan.views},

@@ -164,9 +164,9 @@ class _HeadCache(StepCache):
         shutil.rmtree(self._folder / key)
         return output
 
-    def put(self, key: str, value: Any, family: str = "") -> str:
+    def put(self, key: str, value: Any, family: str = "", **details: Any) -> str:
         """Uploads an output, and returns its digest."""
-        digest = super().put(key, value, family)
+        digest = super().put(key, value, family, **details)
         self._driver.call("write_cache", key, self._share.add_folder(self._folder / key))
         shutil.rmtree(self._folder / key)
         return digest

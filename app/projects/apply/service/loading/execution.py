@@ -18,6 +18,10 @@ from types import ModuleType
 from typing import Any
 
 from tondo.app.errors import DefinitionError, NotFound, TondoError
+from tondo.app.projects.apply.service.loading.model_requirements import (
+    activate_declared,
+    model_requirements,
+)
 from tondo.app.projects.apply.service.loading.stale_modules import imported_modules
 from tondo.features.definitions.creations import Creation, collect_creations
 from tondo.features.system.extras import install_hint
@@ -49,7 +53,9 @@ def run_file(
     if may_be_stored:
         accept_short_names()
     with locate_errors(file), nullcontext() if may_be_stored else refuse_short_names():
-        module, new_creations = _execute_module(file)
+        with model_requirements(file):
+            module, new_creations = _execute_module(file)
+        activate_declared(module)
     if creations is not None:
         creations += new_creations
     return module

@@ -1,0 +1,1 @@
+"""Continues the training of a registered version: its model, its encoding and the rows it knows."""
