@@ -16,6 +16,7 @@ from sklearn import metrics as reference
 from tests.support.training.comparisons import build_batch, compare
 from tests.support.training.learnable_flights import flights_frame, flights_model, flights_plan
 from tests.support.training.trained import trained
+from tondo.app.monitoring.quality.service.live_quality import _compute_metrics, has_label_type
 from tondo.app.serving.replay.policy import Limits, _check_comparison
 from tondo.features import col
 from tondo.features.errors import BadInput, DamagedData
@@ -166,6 +167,16 @@ def test_the_page_draws_each_output_by_its_kind() -> None:
         "Precision and recall of late",
         "Calibration of late",
     ]
+
+
+def test_live_quality_names_the_metrics_of_the_other_outputs() -> None:
+    rows, model = two_outputs(0), mixed_model()
+    metrics = _compute_metrics(model, rows, ANSWER)
+    minutes, late = ((rows.label[:, k], rows.score[:, k]) for k in (0, 1))
+    assert metrics["mae"] == pytest.approx(reference.mean_absolute_error(*minutes))
+    assert metrics["late.auc"] == pytest.approx(reference.roc_auc_score(*late))
+    assert has_label_type(model, ANSWER)
+    assert not has_label_type(model, Answer("values", ANSWER.names))
 
 
 def test_a_replay_compares_each_output_by_itself() -> None:
