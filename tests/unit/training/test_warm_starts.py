@@ -159,16 +159,21 @@ def test_the_parent_decides_whether_a_string_is_an_input(tmp_path, is_categorica
 
 
 def test_lists_keep_their_length_and_maps_their_keys(tmp_path):
-    types = {"numbers": list[float], "tags": list[str], "counts": dict[str, float]}
+    types = {"numbers": list[float], "tags": list[str]}
     view = f.RequestView("r", request=types, features={name: f.col(name) for name in types})
-    plan = resolve(Library([view, f.FeatureService("late", [view])]), "late")
+    source = f.Source("s", table="lake.s", event_time="at", schema={"k": str, "at": "time"})
+    counts = {"counts": f.count().by("k")}
+    keyed = f.FeatureView("v", entity=f.Entity("k", key="k"), source=source, features=counts)
+    plan = resolve(Library.from_definitions([f.FeatureService("late", [view, keyed])]), "late")
     model = flights_model(ROWS, module=dict, map_keys=4, start_from="1")
 
     def frame(**values):
         rows = flights_frame(ROWS)
         for name, value in values.items():
-            kind = pa.map_(pa.string(), pa.float64()) if name == "counts" else None
-            rows = rows.append_column(f"r__{name}", pa.array([value] * ROWS, kind))
+            kind = pa.map_(pa.string(), pa.int64()) if name == "counts" else None
+            rows = rows.append_column(
+                f"{'v' if kind else 'r'}__{name}", pa.array([value] * ROWS, kind)
+            )
         pq.write_table(rows, tmp_path / "rows")
         return TrainingFrame(plan, (tmp_path / "rows",), {})
 
@@ -178,7 +183,7 @@ def test_lists_keep_their_length_and_maps_their_keys(tmp_path):
     new = frame(numbers=[5.0], tags=["a", "c"], counts={"w": 3, "y": 4, "z": 5})
     dataset = make_dataset(model, replace(new, parent=parent))
     assert dataset.columns[2].categories == ("b", "c", "a")
-    assert np.nan_to_num(dataset.test.matrix[0], nan=-1).tolist() == [5, -1, -1, 1, 2, 1, 2, -1, 4]
+    assert np.nan_to_num(dataset.test.matrix[0], nan=-1).tolist() == [5, -1, -1, 1, 2, 1, 2, 0, 4]
     longer = frame(numbers=[5.0] * 4, tags=["a"], counts={"x": 1})
     with pytest.raises(BadInput, match="'r__numbers' now has up to 4 items, and it reads 3"):
         make_dataset(model, replace(longer, parent=parent))

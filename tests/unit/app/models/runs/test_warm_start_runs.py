@@ -73,8 +73,8 @@ def test_the_period_that_an_ancestor_learned_is_not_tested(tmp_path):
     assert f"the {len(rows)} of" in scratch["why"]
     assert run["baselines"]["svc"] < run["value"]
     assert lab.store.rebuild(f"{FAMILY}:3")["digest"] == run["digest"]
-    compared = {each["metric"]: each for each in lab.store.compare_models("p.m:2", "p.m:3")}
-    assert run["value"] == pytest.approx(compared["auc"]["second"])
+    difference = lab.store.measure_difference("p.m:2", "p.m:3")
+    assert difference["rows"] == len(rows)
 
 
 def test_rows_that_an_ancestor_learned_are_not_tested_after_another_random_split(tmp_path):
