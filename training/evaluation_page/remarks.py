@@ -20,6 +20,8 @@ from tondo.training.dataset import Dataset, Split
 from tondo.training.head_start import result_of
 from tondo.training.package import Package
 from tondo.training.package.arrays import Matrix
+from tondo.training.package.baseline import text_codes
+from tondo.training.package.columns import MatrixColumn, compute_column, output_types
 from tondo.training.package.contributions import column_slices, feature_names
 from tondo.training.package.own_code.main import NUMBER
 from tondo.training.package.own_code.values import column_kinds, drift_encoder
@@ -81,9 +83,13 @@ def _feature_warnings(dataset: Dataset, package: Package, offset: str) -> Iterat
     for name, span, column in zip(
         feature_names(package), column_slices(package), columns, strict=True
     ):
-        if package.has_own_code and kinds[column.name] != NUMBER and column.categories is None:
+        is_raw = package.has_own_code and kinds[column.name] != NUMBER
+        if is_raw and column.categories is None:
             continue  # lists and free text have no numeric values to check
-        if warning := precision_loss_warning(
+        if is_raw:  # a class tells apart the strings that are in no category
+            codes = {k: _string_codes(column, package, s.table) for k, s in splits.items()}
+            yield from _value_warnings(name, codes)
+        elif warning := precision_loss_warning(
             name, column, package.plan, [s.table for s in splits.values()]
         ):
             yield warning
@@ -103,6 +109,12 @@ def _feature_warnings(dataset: Dataset, package: Package, offset: str) -> Iterat
                 "model will perform much worse in production.",
                 subject=name,
             )
+
+
+def _string_codes(column: MatrixColumn, package: Package, table: pa.Table) -> Matrix:
+    """Numbers the distinct strings of a column, with NaN for missing ones."""
+    strings = compute_column(column.expr, output_types(package.plan), table)
+    return text_codes(pa.chunked_array([strings]), ())
 
 
 def _value_warnings(name: str, values: Mapping[str, Matrix]) -> Iterator[Finding]:
