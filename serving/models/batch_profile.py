@@ -16,11 +16,12 @@ from tondo.training.package import Package, Runtime
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.devices import CPU
 from tondo.training.package.parity import FLOAT32_TOLERANCE, RECORDED_TOLERANCE
-from tondo.training.package.runtimes import FILES
 from tondo.training.package.validation import difference_from_recorded
 
 _BATCHED_RUNTIMES = ("onnx", "torch")
 _TIMED_ROWS, _PROBED_ROWS, _TIMING_ATTEMPTS = 32, 8, 3
+_TIMED_NS = 1_000_000_000
+"""A slow model is timed with fewer rows, so that a call takes about this long."""
 _EXTREME_VALUES = (np.nan, 0.0, 1e30, -1e30)
 _log = logging.getLogger("tondo.serving")
 
@@ -31,6 +32,8 @@ def with_batching(
     """Adds a batch queue to a PyTorch or ONNX runtime. ``row`` is one that the model can score."""
     if not target_ms or package.manifest.parity.served not in _BATCHED_RUNTIMES:
         return runtime
+    if runtime.is_apart:  # it has a queue of its own, and suspends a fiber that waits
+        return runtime
     is_text = any(column.tokenizer for column in package.manifest.columns)
     # Unlike wall time, CPU time does not depend on how busy the replica is during the load.
     timer = thread_time_ns if device == CPU else perf_counter_ns
@@ -40,21 +43,13 @@ def with_batching(
     elif not runtime.has_independent_rows:
         samples = package.prepare_table(package.samples().slice(0, _PROBED_ROWS))
         tolerance = RECORDED_TOLERANCE if device == CPU else FLOAT32_TOLERANCE
-        if _graph_may_mix_rows(package) or not are_rows_independent(runtime, samples, tolerance):
+        if not are_rows_independent(runtime, samples, tolerance):
             profile = replace(profile, can_merge=False)
             _log.warning(
                 "requests are not batched, because a score may depend on the other rows",
                 extra={"model": package.manifest.family},
             )
     return BatchingScorer(runtime, profile, target_ms * 1e6)
-
-
-def _graph_may_mix_rows(package: Package) -> bool:
-    if package.manifest.parity.served != "onnx":
-        return False
-    from tondo.training.package.structure.onnx_rows import keeps_rows_apart
-
-    return not keeps_rows_apart((package.path / FILES["onnx"]).read_bytes())
 
 
 def are_rows_independent(runtime: MatrixScorer, rows: Matrix, tolerance: float) -> bool:
@@ -81,8 +76,8 @@ def _measure_costs(
         runtime.predict(matrix)
         return timer() - start_ns
 
-    rows = np.repeat(row, _TIMED_ROWS, axis=0)
     one_ns = min(time_call(row) for _ in range(_TIMING_ATTEMPTS))
+    rows = np.repeat(row, min(max(_TIMED_NS // max(one_ns, 1), 2), _TIMED_ROWS), axis=0)
     try:
         many_ns = min(time_call(rows) for _ in range(_TIMING_ATTEMPTS))
     except Exception:  # the batch size is fixed

@@ -100,6 +100,7 @@ ONLY_HERE_MAY = {
     },
     "training/package/runtimes/onnx": {"onnx"},
     "training/package/memory": {"psutil"},
+    "training/package/row_limits": {"psutil"},
     "training/package/mlflow": {"yaml"},
     "training/comparison/sequential": {"scipy"},
     "serving/monitoring/drift": {"scipy"},

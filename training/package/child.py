@@ -10,6 +10,7 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from importlib import import_module
+from pathlib import Path
 
 from tondo.features.errors import DamagedData, Unfinished
 from tondo.features.system.child_failure import ChildFailure
@@ -23,6 +24,8 @@ from tondo.training.package.reasons import summarize_error
 CHILD_TIMEOUT_S = 120.0
 MAX_CHILD_BYTES = 4 << 30
 """The limit on a child's writable memory. The libraries alone take 0.8 GB."""
+_COPIES_OF_A_MODEL = 8
+"""Reading, rewriting and loading an ONNX file hold up to this many copies of it at a time."""
 _SETUP_VARIABLES = re.compile(
     r"(PYTHON|PIP_|UV_|XDG_|SSL_|DYLD_|LC_|LD_).*|.+_(PROXY|proxy|CA_BUNDLE)"
 )
@@ -63,6 +66,10 @@ def run_in_subprocess(
         ) from None
     if child.returncode == -signal.SIGALRM:
         raise StepTimedOut("the subprocess exceeded its time limit")
+    if child.returncode == -signal.SIGPROF:
+        from tondo.training.package.row_limits import LIMIT_HINT, TIME_PROBLEM
+
+        raise DamagedData(TIME_PROBLEM, LIMIT_HINT)
     if child.returncode == -signal.SIGKILL:
         raise Unfinished("the subprocess was killed (signal 9)", BUSY_HINT)
     if child.returncode < 0:
@@ -75,6 +82,11 @@ def run_in_subprocess(
     if child.returncode:
         raise DamagedData(f"the subprocess exited with status {child.returncode}")
     return child.stdout
+
+
+def memory_for_model(path: Path) -> int:
+    """Returns the memory limit for a child that opens a model file, which may not exist."""
+    return MAX_CHILD_BYTES + _COPIES_OF_A_MODEL * (path.stat().st_size if path.is_file() else 0)
 
 
 def check_environment() -> dict[str, str]:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
@@ -15,9 +15,15 @@ from tondo.features.errors import BadInput, DamagedData, NotFound, Unfinished
 from tondo.training.package import lightgbm_files, xgboost_files
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Matrix
-from tondo.training.package.child import run_in_subprocess, with_retries
+from tondo.training.package.child import memory_for_model, run_in_subprocess, with_retries
 from tondo.training.package.parity import with_edge_cases
 from tondo.training.package.reasons import summarize_error
+from tondo.training.package.row_limits import (
+    LIMIT_HINT,
+    MEMORY_PROBLEM,
+    TIME_PROBLEM,
+    count_affordable_rows,
+)
 from tondo.training.package.runtimes import FILES, Runtime, open_runtime
 from tondo.training.package.structure import check_structure, read_booster
 
@@ -124,7 +130,12 @@ def _check_in_child(path: Path, *arguments: str) -> bytes:
         raise NotFound(f"file {path} not found")
     try:
         return with_retries(
-            lambda: run_in_subprocess(f"{__name__}:_in_child", str(path.absolute()), *arguments)
+            lambda: run_in_subprocess(
+                f"{__name__}:_in_child",
+                str(path.absolute()),
+                *arguments,
+                memory=memory_for_model(path),
+            )
         )
     except Unfinished as error:
         raise Unfinished(f"{path.name} could not be checked: {error.what}", error.hint) from None
@@ -188,13 +199,14 @@ def verify_model_file(path: Path, spec: ImportSpec) -> bytes:
         raise DamagedData(f"{kind} models handle missing values natively", "Remove --fill.")
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder) / FILES[kind]
+        max_rows = None
         if kind == "onnx":
-            _write_onnx(path, file, spec)
+            max_rows = _write_onnx(path, file, spec)
         else:
             _reject_unsupported(kind, path)
             check_structure(kind, path, spec.columns)
             _write_native(kind, path, file, spec)
-        _smoke_test(open_runtime(kind, file.parent, spec.answer), spec)
+        _smoke_test(open_runtime(kind, file.parent, spec.answer), spec, max_rows)
         return file.read_bytes()
 
 
@@ -235,42 +247,53 @@ def _validate_onnx(path: Path, folder: Path, spec: ImportSpec) -> bytes:
     return content
 
 
-def _write_onnx(path: Path, file: Path, spec: ImportSpec) -> None:
+def _write_onnx(path: Path, file: Path, spec: ImportSpec) -> int:
+    """Writes the model as the runtime reads it, and returns how many rows there is time to try."""
     from tondo.training.package.onnx_models import with_classes, with_imputer, with_scores_last
 
     answer = spec.answer
     content = with_scores_last(_validate_onnx(path, file.parent, spec), answer, spec.outputs)
     file.write_bytes(content)
+    runtime = open_runtime("onnx", file.parent, _ALL_SCORES)
+    row = np.nan_to_num(np.array([spec.fill or [0.0] * spec.columns]))
+    with _prediction_errors():
+        max_rows, width = count_affordable_rows(runtime, row), runtime.predict(row).size
     fill_values = (
-        _required_fill_values(path, file.parent, spec) if spec.fills_as_needed else spec.fill
+        _required_fill_values(path, runtime, spec, max_rows) if spec.fills_as_needed else spec.fill
     )
+    runtime.close()
     if fill_values is not None and not np.isnan(fill_values).all():
         content = with_imputer(content, fill_values)
         file.write_bytes(content)
-    row = np.zeros((1, spec.columns), np.float32)
-    width = _predict(open_runtime("onnx", file.parent, _ALL_SCORES), row).size
     # The runtime reads the last score, which is the positive class of a binary model.
     is_binary = answer.kind == "probability" and (width == 2 or spec.has_classes)
     if width != (len(answer.names) or 1) and not is_binary:
         raise _width_error(width, answer)
     if spec.classes:
         file.write_bytes(with_classes(content, spec.classes, width))
+    return max_rows
 
 
-def _required_fill_values(path: Path, folder: Path, spec: ImportSpec) -> tuple[float, ...]:
+def _required_fill_values(
+    path: Path, runtime: Runtime, spec: ImportSpec, max_rows: int
+) -> tuple[float, ...]:
     """Returns fill values for the ONNX inputs that cannot be missing, and NaN for the rest."""
     from tondo.training.package.onnx_inputs import input_columns
 
     fill_values = np.array(spec.fill)
-    is_integer = np.array(
+    is_required = np.array(
         [each.is_integral for each in input_columns(path.read_bytes(), len(fill_values))]
     )
-    rows = np.tile(fill_values, (len(fill_values), 1))
-    np.fill_diagonal(rows, np.where(is_integer, fill_values, np.nan))
-    scores = _predict(open_runtime("onnx", folder, _ALL_SCORES), rows).reshape(len(rows), -1)
-    return tuple(
-        np.where(is_integer | ~np.isfinite(scores).all(axis=1), fill_values, np.nan).tolist()
-    )
+    # A slow model with many inputs is tried with several of them missing at a time.
+    for group in np.array_split(np.flatnonzero(~is_required), min(max_rows, len(fill_values))):
+        if group.size:
+            row = fill_values[None].copy()
+            row[0, group] = np.nan
+            try:
+                is_required[group] = not np.isfinite(runtime.predict(row)).all()
+            except Exception:  # for example, NaN became an index or a size
+                is_required[group] = True
+    return tuple(np.where(is_required, fill_values, np.nan).tolist())
 
 
 def _reject_unsupported(framework: str, path: Path) -> None:
@@ -291,9 +314,17 @@ def _reject_unsupported(framework: str, path: Path) -> None:
     )
 
 
-def _smoke_test(runtime: Runtime, spec: ImportSpec) -> None:
+def _smoke_test(runtime: Runtime, spec: ImportSpec, max_rows: int | None) -> None:
+    """Tries rows with missing and extreme values. ``max_rows`` is given for ONNX models."""
     answer, sizes = spec.answer, spec.categories
     matrix = with_edge_cases(np.zeros((1, spec.columns), dtype=np.float32), sizes)
+    if max_rows is not None:
+        # A network may well fail for such a token or size, which then fails only that request.
+        is_extreme = ((matrix < 0) | (matrix > _EXTREME_VALUE)).any(axis=1)
+        if not runtime.is_apart:
+            with suppress(Exception):  # it must not crash the process, though
+                runtime.predict(matrix[is_extreme][:max_rows])
+        matrix = matrix[~is_extreme][::-1][:max_rows]  # the last rows are those of one value
     scores = _predict(runtime, matrix)
     if scores.shape != answer.shape(len(matrix)):
         raise _width_error(scores.size // len(matrix), answer)
@@ -311,9 +342,19 @@ def _smoke_test(runtime: Runtime, spec: ImportSpec) -> None:
 
 
 def _predict(runtime: Runtime, matrix: Matrix) -> Floats:
-    try:
+    with _prediction_errors():
         return runtime.predict(matrix)
+
+
+@contextmanager
+def _prediction_errors() -> Iterator[None]:
+    try:
+        yield
+    except DamagedData:
+        raise
     except Exception as error:  # each library raises different error types
+        if str(error) in (MEMORY_PROBLEM, TIME_PROBLEM):
+            raise DamagedData(str(error), LIMIT_HINT) from error
         if "unknown category" not in str(error).lower():
             raise DamagedData(f"it cannot predict: {summarize_error(error)}") from error
         raise DamagedData(

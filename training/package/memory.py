@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import statistics
-import time
 from collections.abc import Sequence
 
 import psutil
@@ -50,11 +49,11 @@ def profile_package(package: Package) -> dict[str, float]:
     package.warm(runtime)
 
     def median_us(batches: Sequence[Sequence[tuple[object, ...]]]) -> float:
-        durations, profile_start = [], time.thread_time_ns()
+        durations, profile_start = [], runtime.cpu_time_ns()
         for batch in batches:
-            start_ns = time.thread_time_ns()
+            start_ns = runtime.cpu_time_ns()
             runtime.predict(package.prepare(batch))
-            end_ns = time.thread_time_ns()
+            end_ns = runtime.cpu_time_ns()
             durations.append((end_ns - start_ns) / len(batch))
             if end_ns - profile_start > _TIME_BUDGET_NS:
                 break

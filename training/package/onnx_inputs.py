@@ -18,12 +18,15 @@ from onnx import TensorProto, helper, numpy_helper
 
 from tondo.features.errors import DamagedData
 from tondo.training.package.columns import OTHER_CATEGORY
+from tondo.training.package.structure.onnx_graphs import captured_names, load_for_analysis
 
 _MATRIX_INPUT_NAME = "tondo_matrix"
 UNSEEN_CATEGORY = "tondo: any other text"
 _VOCABULARY_ATTRIBUTES = ("cats_strings", "keys_strings")
 _TEXT_PARSING_OPS = (
+    "CastLike",
     "RegexFullMatch",
+    "StringConcat",
     "StringNormalizer",
     "StringSplit",
     "TfIdfVectorizer",
@@ -119,13 +122,13 @@ def input_columns(content: bytes, width: int = 0) -> list[InputColumn]:
     ``width`` is the column count to assume for a single input with no declared width.
     """
     try:
-        graph = onnx.load_model_from_string(content).graph
+        model = load_for_analysis(content)
     except DecodeError:
         return []
-    inputs = graph_inputs(graph)
+    graph, inputs = model.graph, graph_inputs(model.graph)
     names = {entry.name: _column_names(entry, width if len(inputs) == 1 else 1) for entry in inputs}
     vocabularies = _collect_vocabularies(
-        graph, {e.name: names[e.name] for e in inputs if _is_string_input(e)}
+        model, {e.name: names[e.name] for e in inputs if _is_string_input(e)}
     )
     float_cast_types = {
         e.name: _float_cast_type(graph, e.name)
@@ -146,7 +149,7 @@ def input_columns(content: bytes, width: int = 0) -> list[InputColumn]:
 
 def imputes_empty_strings(content: bytes) -> bool:
     """Returns whether the model appears to impute "" as a missing string."""
-    graph = onnx.load_model_from_string(content).graph
+    graph = load_for_analysis(content).graph
     attributes = [attr for node in graph.node for attr in node.attribute]
     string_lists = [attr.strings for attr in attributes if attr.name == "keys_strings"]
     string_lists += [
@@ -261,6 +264,8 @@ def _float_cast_type(graph: Any, name: str) -> str:
     """Returns the widest float type an integer input is cast to, or "" if used uncast."""
     aliases, dtype = {name}, "float32"
     for node in graph.node:
+        if not aliases.isdisjoint(captured_names(node)):
+            return ""
         if aliases.isdisjoint(node.input) or node.op_type in ("Shape", *_FLOAT32_INPUT_OPS):
             continue
         target = next((attr.i for attr in node.attribute if attr.name == "to"), None)
@@ -274,11 +279,12 @@ def _float_cast_type(graph: Any, name: str) -> str:
     return dtype if aliases.isdisjoint(attr.name for attr in graph.output) else ""
 
 
-def _collect_vocabularies(graph: Any, inputs: Mapping[str, Sequence[str]]) -> dict[str, set[str]]:
+def _collect_vocabularies(model: Any, inputs: Mapping[str, Sequence[str]]) -> dict[str, set[str]]:
     """Collects each string column's vocabulary from the graph.
 
     Raises DamagedData if the model parses strings instead of only comparing them.
     """
+    graph, functions = model.graph, {function.name for function in model.functions}
     constants = {tensor.name: tensor for tensor in graph.initializer}
     constants |= {n.output[0]: n.attribute[0].t for n in graph.node if n.op_type == "Constant"}
     vocabulary: dict[str, set[str]] = defaultdict(set)
@@ -286,6 +292,13 @@ def _collect_vocabularies(graph: Any, inputs: Mapping[str, Sequence[str]]) -> di
     sources = {name: [{column} for column in columns] for name, columns in inputs.items()}
     for node in graph.node:
         input_sources = [part for name in node.input for part in sources.get(name, ())]
+        nested_names = captured_names(node)
+        is_nested = input_sources and (nested_names or node.op_type in functions)
+        if is_nested or not nested_names.isdisjoint(sources):
+            raise DamagedData(
+                f"the model reads strings inside {node.op_type}, which hides their categories",
+                "Encode the strings before that operator, or use a custom_model class.",
+            )
         if not input_sources:
             continue
         columns, attributes = (

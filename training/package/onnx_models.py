@@ -22,7 +22,7 @@ from tondo.training.package.output_matching import (
     resolve_selected_outputs,
     unmatched_outputs_error,
 )
-from tondo.training.package.structure.onnx_graphs import nested_graphs
+from tondo.training.package.structure.onnx_graphs import inline_functions, nested_graphs
 
 _ML_DOMAIN = "ai.onnx.ml"
 _FILL_TENSOR_NAME = "tondo_fill_values"
@@ -56,7 +56,7 @@ def select_served_outputs(content: bytes, answer: Answer, options: OutputOptions
     Returns [] if the model has no float output. Raises BadInput if the names are ambiguous or
     conflict with the family.
     """
-    graph = onnx.load_model_from_string(content).graph
+    graph = inline_functions(onnx.load_model_from_string(content)).graph
     if options.chosen:
         resolve_selected_outputs([graph_output.name for graph_output in graph.output], options)
         if len(options.chosen) not in (1, len(answer.names)):
@@ -98,7 +98,7 @@ def served_classes(
     content: bytes, outputs: Sequence[str], answer: Answer, options: OutputOptions
 ) -> Sequence[Any]:
     """Returns the class labels of the served outputs, or an empty sequence if unnamed."""
-    graph = onnx.load_model_from_string(content).graph
+    graph = inline_functions(onnx.load_model_from_string(content)).graph
     labels = _find_labels(graph)
     has_output_per_class = [name[1:] for name in outputs] == [str(label) for label in labels]
     if len(outputs) > 1 and (options.chosen or not has_output_per_class):
@@ -121,7 +121,7 @@ def with_scores_last(content: bytes, answer: Answer, outputs: Sequence[str] = ()
     Raises DamagedData if a classifier has no probability output.
     """
     outputs = outputs or select_served_outputs(content, answer, OutputOptions())
-    model = onnx.load_model_from_string(content)
+    model = inline_functions(onnx.load_model_from_string(content))
     graph = model.graph
     names = [each.name for each in graph.output]
     _remove_zipmap_nodes(graph)

@@ -15,12 +15,22 @@ import orjson
 
 from tondo.features.errors import DamagedData, Unfinished
 from tondo.training.package.arrays import Floats
-from tondo.training.package.child import CHILD_TIMEOUT_S, check_environment, run_in_subprocess
+from tondo.training.package.child import (
+    CHILD_TIMEOUT_S,
+    check_environment,
+    memory_for_model,
+    run_in_subprocess,
+)
 from tondo.training.package.columns import input_names
 from tondo.training.package.fork_server import ForkServer
 from tondo.training.package.memory import measure_resident_bytes
 from tondo.training.package.package import load_package
-from tondo.training.package.parity import RECORDED_TOLERANCE, max_score_difference
+from tondo.training.package.parity import (
+    FLOAT32_TOLERANCE,
+    RECORDED_TOLERANCE,
+    max_score_difference,
+)
+from tondo.training.package.row_limits import count_affordable_rows
 from tondo.training.package.runtimes import FILES
 from tondo.training.package.samples import recorded_scores, to_serving_rows
 
@@ -51,7 +61,12 @@ def validate_in_child(path: Path, digest: str, *, timeout: float = CHILD_TIMEOUT
     from those recorded, and Unfinished if it is killed or takes longer than ``timeout`` seconds.
     """
     run = partial(
-        run_in_subprocess, f"{__name__}:_compare", str(path.absolute()), digest, timeout=timeout
+        run_in_subprocess,
+        f"{__name__}:_compare",
+        str(path.absolute()),
+        digest,
+        timeout=timeout,
+        memory=memory_for_model(path / FILES["onnx"]),
     )
     try:
         output = run(server=_TREE_SERVER) if _has_only_trees(path) else run()
@@ -82,6 +97,10 @@ def compare_samples(path: Path, digest: str) -> Validation:
         if (path / name).exists():
             check_structure(kind, path / name, len(input_names(package.manifest.columns)))
     samples, runtime = package.samples(), package.open_runtime()
+    tolerance = RECORDED_TOLERANCE
+    if package.manifest.parity.served == "onnx":
+        samples = samples[: count_affordable_rows(runtime, package.prepare_table(samples[:1]))]
+        tolerance = FLOAT32_TOLERANCE  # the samples were recorded in calls of another size
     expected_scores = package.manifest.answer.sort_quantiles(recorded_scores(samples))
     row_scores = runtime.predict(package.prepare(to_serving_rows(package.plan, samples)))
     table_scores = runtime.predict(package.prepare_table(samples))
@@ -89,7 +108,7 @@ def compare_samples(path: Path, digest: str) -> Validation:
         difference_from_recorded(expected_scores, row_scores),
         difference_from_recorded(expected_scores, table_scores),
     )
-    if max_difference > RECORDED_TOLERANCE:
+    if max_difference > tolerance:
         raise DamagedData(f"predictions differ from those recorded by {max_difference:.2g}")
     resident_bytes = measure_resident_bytes(package)
     if package.is_refit:  # later training runs load the held-out model

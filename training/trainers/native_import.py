@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -53,7 +53,7 @@ from tondo.training.package.structure import read_booster
 from tondo.training.trainers.port import FittedModel
 
 MEDIAN = "median"
-_COMPARED_ROWS = 200
+_COMPARED_ROWS, _MIXED_ROWS = 200, 8
 _MISSING_STRINGS = ("nan", "None", "<NA>")
 """The category names that skl2onnx uses for missing strings."""
 
@@ -219,14 +219,32 @@ def _predict(model: ExternalModel, answer: Answer, matrix: Matrix) -> Floats:
 
 def _check_independence(model: ExternalModel, answer: Answer, rows: Matrix) -> None:
     with _open_model(model, answer) as runtime:
+        if model.framework == "onnx":
+            _allow_mixing(runtime, model, rows[:_MIXED_ROWS])
         try:
             check_independence(runtime, rows, runtime.predict(rows))
         except BadInput as error:
             raise BadInput(
                 error.what,
-                "Export the model in evaluation mode, with constants instead of batch statistics, "
-                "and without dynamic quantization.",
+                "Export the model in evaluation mode, with constants instead of batch statistics.",
             ) from None
+
+
+def _allow_mixing(runtime: Runtime, model: ExternalModel, rows: Matrix) -> None:
+    """Makes an ONNX runtime score batches, although it is not proven to keep their rows apart.
+
+    Served row by row, a model that uses batch statistics would not predict what its author saw.
+    Dynamic quantization is no such case: the batch affects only how it rounds.
+    """
+    from tondo.training.package.runtimes.onnx import OnnxSession
+
+    is_quantized = b"DynamicQuantizeLinear" in model.content
+    if isinstance(runtime, OnnxSession) and runtime.rows_per_call == 1 and not is_quantized:
+        runtime.rows_per_call = len(rows)
+        with suppress(Exception):
+            if len(runtime.predict(rows)) == len(rows):
+                return
+        runtime.rows_per_call = 1  # it was exported for a single row
 
 
 def _columns_by_input(columns: Sequence[MatrixColumn]) -> list[MatrixColumn]:

@@ -1,4 +1,4 @@
-"""Only models whose rows are independent are batched."""
+"""Batching never lets one row change the score of another."""
 
 from __future__ import annotations
 
@@ -38,23 +38,16 @@ def slow_identity() -> list[Any]:
     ]
 
 
-@pytest.mark.sampled
-@pytest.mark.parametrize(("axis", "can_merge"), [(0, False), (1, True)])
-def test_an_onnx_graph_that_mixes_rows_is_not_batched(
-    tmp_path: Path, axis: int, can_merge: bool
-) -> None:
-    mean, add = (
-        make_node("ReduceMean", ["z"], ["m"], axes=[axis]),
-        make_node("Add", ["z", "m"], ["y"]),
-    )
+def test_an_onnx_graph_that_keeps_rows_apart_is_batched(tmp_path: Path) -> None:
+    mean, add = make_node("ReduceMean", ["z"], ["m"], axes=[1]), make_node("Add", ["z", "m"], ["y"])
     package = onnx_package(tmp_path, *slow_identity(), mean, add)
     runtime = package.open_runtime()
     scorer = with_batching(package, runtime, package.warm(runtime), 50)
     assert isinstance(scorer, BatchingScorer)
-    assert scorer.profile.can_merge is can_merge
+    assert scorer.profile.can_merge
 
 
-def test_a_graph_that_mixes_rows_only_for_a_rare_value_is_not_batched(tmp_path: Path) -> None:
+def test_a_graph_that_mixes_rows_only_for_a_rare_value_scores_each_alone(tmp_path: Path) -> None:
     nodes = [
         make_node("Constant", [], ["sentinel"], value_float=-999.0),
         make_node("Equal", ["z", "sentinel"], ["found"]),
@@ -64,8 +57,8 @@ def test_a_graph_that_mixes_rows_only_for_a_rare_value_is_not_batched(tmp_path: 
     ]
     package = onnx_package(tmp_path, *slow_identity(), *nodes)
     runtime = package.open_runtime()
-    profile = with_batching(package, runtime, package.warm(runtime), 50).profile
-    assert (profile.is_call_cheap, profile.can_merge) == (False, False)
+    scorer = with_batching(package, runtime, package.warm(runtime), 50)
+    assert scorer.predict(np.array([[1], [-999], [2]], np.float32)).tolist() == [1, -998, 2]
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,8 @@ import onnxruntime
 import pytest
 from onnx import TensorProto, helper, numpy_helper
 
-from tondo.training.package.structure.onnx_rows import keeps_rows_apart
+from tondo.training.package.structure.onnx_graphs import load_for_analysis
+from tondo.training.package.structure.onnx_rows import prove_rows_apart
 
 CONSTANTS = {
     "w": np.arange(9, dtype="f").reshape(3, 3) / 9,
@@ -17,6 +18,16 @@ CONSTANTS = {
     "last": np.array([-1]),
     "start": np.array([-(2**62)]),
     "columns": np.array([-1, 3]),
+    "one": np.array([1]),
+    "cube": np.array([-1, 3, 1]),
+    "column": np.array([-1, 1]),
+    "folded": np.array([3, -1]),
+    "shift": np.array([1, 0, -1, 0]),
+    "roll": np.array([0, 1, 0, -1]),
+    "gates": np.linspace(-1, 1, 3, dtype="f").reshape(1, 3, 1),
+    "kernel": np.full((1, 1, 3), 0.5, "f"),
+    "origin": np.array(0),
+    "unit": np.array(1),
 }
 # A step maps the matrix x to y. Each node is (operator, inputs, output, attributes).
 SAFE = {
@@ -33,8 +44,62 @@ SAFE = {
         ("MatMul", "a b", "c", {}),
         ("MatMul", "c v", "y", {}),
     ],
+    "convolution": [
+        ("Unsqueeze", "x one", "a", {}),
+        ("Conv", "a kernel", "b", {"pads": [1, 1]}),
+        ("Squeeze", "b one", "y", {}),
+    ],
+    "recurrent": [
+        ("Transpose", "x", "a", {}),
+        ("Unsqueeze", "a last", "b", {}),
+        ("GRU", "b gates gates", "c", {"hidden_size": 1}),
+        ("Reshape", "c folded", "d", {}),
+        ("Transpose", "d", "y", {}),
+    ],
+    "merged axes": [
+        ("Reshape", "x column", "a", {}),
+        ("Tanh", "a", "b", {}),
+        ("Reshape", "b columns", "y", {}),
+    ],
+    "first state": [
+        ("Shape", "x", "a", {}),
+        ("Expand", "v a", "b", {}),
+        ("Add", "x b", "y", {}),
+    ],
+    "running sum": [("CumSum", "x one", "y", {})],
+    "reverse": [("Slice", "x last start one last", "y", {})],
+    "shift": [("Pad", "x roll", "y", {})],
 }
 MIXING = {
+    "recurrent": [
+        ("Reshape", "x cube", "a", {}),
+        ("GRU", "a gates gates", "b", {"hidden_size": 1}),
+        ("Reshape", "b columns", "y", {}),
+    ],
+    "convolution": [
+        ("Transpose", "x", "a", {}),
+        ("Unsqueeze", "a one", "b", {}),
+        ("Conv", "b kernel", "c", {"pads": [1, 1]}),
+        ("Squeeze", "c one", "d", {}),
+        ("Transpose", "d", "y", {}),
+    ],
+    "refolded": [("Reshape", "x folded", "a", {}), ("Transpose", "a", "y", {})],
+    "interleaved": [
+        ("Reshape", "x column", "a", {}),
+        ("Transpose", "x", "b", {}),
+        ("Reshape", "b column", "c", {}),
+        ("Add", "a c", "d", {}),
+        ("Reshape", "d columns", "y", {}),
+    ],
+    "shift": [("Pad", "x shift", "y", {})],
+    "position": [
+        ("Shape", "x", "a", {}),
+        ("Gather", "a origin", "b", {}),
+        ("Range", "origin b unit", "c", {}),
+        ("Cast", "c", "d", {"to": 1}),
+        ("Reshape", "d column", "e", {}),
+        ("Add", "x e", "y", {}),
+    ],
     "maximum": [("ReduceMax", "x", "a", {}), ("Mul", "x a", "y", {})],
     "softmax": [("Softmax", "x", "y", {"axis": -2})],
     "layer norm": [("LayerNormalization", "x v", "y", {"axis": 0})],
@@ -59,7 +124,7 @@ MIXING = {
 def build(*steps):
     nodes = []
     for n, step in enumerate(steps):
-        names = {"x": f"x{n}", "y": f"x{n + 1}", **{name: f"{name}{n}" for name in "abc"}}
+        names = {"x": f"x{n}", "y": f"x{n + 1}", **{name: f"{name}{n}" for name in "abcde"}}
         for operator, inputs, output, options in step:
             renamed = [names.get(name, name) for name in inputs.split()]
             nodes.append(helper.make_node(operator, renamed, [names[output]], **options))
@@ -72,6 +137,10 @@ def build(*steps):
         [helper.make_opsetid("", 17)],
     )
     return helper.make_model(graph, opset_imports=opsets, ir_version=8).SerializeToString()
+
+
+def keeps_rows_apart(model):
+    return prove_rows_apart(load_for_analysis(model)) is not None
 
 
 def is_same_alone(model):

@@ -14,6 +14,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
+import psutil
 import pytest
 
 from tests.support.app.installation import wait_until
@@ -316,3 +317,16 @@ def test_what_cannot_answer_is_refused(project: Path, tmp_path: Path, kind: Any)
     without_files = flights_model(ROWS, train=lambda _, data: custom_model(kind, data))
     with pytest.raises(DamagedData, match=r"FileNotFoundError: .*base\.txt"):
         trained(tmp_path, frame, without_files)
+
+
+def test_the_profile_includes_the_cpu_time_of_the_model_process(made: RunResult) -> None:
+    with closing(runtime := made.package.open_runtime()):
+        process = psutil.Process(runtime._worker.process.pid)  # type: ignore[attr-defined]
+        start_s, start_ns = sum(process.cpu_times()[:2]), runtime.cpu_time_ns()
+        durations = []
+        while sum(process.cpu_times()[:2]) - start_s < 0.2:
+            before_ns = runtime.cpu_time_ns()
+            runtime.predict(row(0))
+            durations.append(runtime.cpu_time_ns() - before_ns)
+        assert runtime.cpu_time_ns() - start_ns > 0.18e9  # the system counts in ticks of 10 ms
+    assert made.version.profile["row_us"] * 1e3 > min(durations) / 2

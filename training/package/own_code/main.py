@@ -21,6 +21,7 @@ from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 from socket import socket
+from time import process_time_ns
 from typing import IO, Any
 
 import numpy as np
@@ -328,7 +329,7 @@ def _serve(stream: Any, folder: Path) -> None:
     except BaseException:
         send(stream, {"error": traceback.format_exc()})
         return
-    send(stream, {})
+    send(stream, {"cpu_ns": process_time_ns()})
     while message := receive(stream):
         header, content = message
         is_first_request = predictor.result_names is None
@@ -339,11 +340,8 @@ def _serve(stream: Any, folder: Path) -> None:
             reply, content = {"error": traceback.format_exc()}, b""
         else:
             reply, content = {"shape": scores.shape}, scores.tobytes()
-        send(
-            stream,
-            {**reply, "names": predictor.result_names} if is_first_request else reply,
-            content,
-        )
+        names = {"names": predictor.result_names} if is_first_request else {}
+        send(stream, {**reply, **names, "cpu_ns": process_time_ns()}, content)
 
 
 def main() -> None:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -34,14 +35,36 @@ class CodeFailed(Exception):
         super().__init__(message if message == trace else f"{message}\n{trace}")
 
 
-class ModelProcess(SupervisedProcess):
-    """A subprocess that runs a custom-code model. Not thread-safe."""
+class ScoringProcess(SupervisedProcess, ABC):
+    """A subprocess that scores rows. Not thread-safe."""
+
+    result_names: Sequence[str] = ()
+    cpu_ns = 0
+    """The CPU time of all its threads, as of its last reply."""
+
+    @abstractmethod
+    def predict(self, matrix: Matrix) -> Floats:
+        """Scores a batch of rows. Raises CodeFailed or ProcessEnded."""
+
+    def _request(self, message_parts: list[bytes], timeout_s: float) -> tuple[Any, bytes]:
+        data = self.exchange(message_parts, timeout_s)
+        start = main.MESSAGE_SIZES.size + main.MESSAGE_SIZES.unpack_from(data)[0]
+        reply = orjson.loads(data[main.MESSAGE_SIZES.size : start])
+        self.cpu_ns = reply.get("cpu_ns", self.cpu_ns)
+        if reply.get("names"):
+            self.result_names = reply["names"]
+        if "error" in reply:
+            raise CodeFailed(reply["error"])
+        return reply, bytes(data[start:])
+
+
+class ModelProcess(ScoringProcess):
+    """A subprocess that runs a custom-code model."""
 
     def __init__(self, folder: Path, metadata: Mapping[str, Any]) -> None:
         """Starts the process. Raises CodeFailed or ProcessEnded if the model fails to load."""
         self._columns: Mapping[str, str] = metadata["columns"]
         self._time_limit_s = metadata["time_limit"] / SECOND
-        self.result_names: list[str] = []
         # An estimator converts to floats itself, or else has a ``Conversion`` that refuses.
         self._warn_on_rounding = metadata["class"] != "estimator:Estimator"
         self._refuses_rounding: bool = metadata.get("refuses_rounding", False)
@@ -57,7 +80,6 @@ class ModelProcess(SupervisedProcess):
             raise
 
     def predict(self, matrix: Matrix) -> Floats:
-        """Scores a batch of rows. Raises CodeFailed or ProcessEnded."""
         numbers, other_columns = split_numeric_columns(matrix, self._columns)
         if self._warn_on_rounding:
             self._report_rounding(lossy_matrix_columns(matrix, numbers, self._columns))
@@ -75,13 +97,3 @@ class ModelProcess(SupervisedProcess):
         if names := rounded_columns - self._warned_columns:
             self._warned_columns |= names
             _log.warning("%s", rounding_warning(sorted(names)))
-
-    def _request(self, message_parts: list[bytes], timeout_s: float) -> tuple[Any, bytes]:
-        data = self.exchange(message_parts, timeout_s)
-        start = main.MESSAGE_SIZES.size + main.MESSAGE_SIZES.unpack_from(data)[0]
-        reply = orjson.loads(data[main.MESSAGE_SIZES.size : start])
-        if reply.get("names"):
-            self.result_names = reply["names"]
-        if "error" in reply:
-            raise CodeFailed(reply["error"])
-        return reply, bytes(data[start:])

@@ -1,4 +1,4 @@
-"""Scores rows with a model's custom code in a dedicated process."""
+"""Scores rows in a dedicated process, such as one that runs a model's custom code."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import threading
 import time
 import weakref
 from collections import defaultdict, deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
@@ -18,6 +18,7 @@ from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
 from tempfile import TemporaryDirectory, gettempdir
+from time import thread_time_ns
 from zipfile import ZipFile
 
 import numpy as np
@@ -26,12 +27,18 @@ import psutil
 
 from tondo.features.durations import DAY, MILLISECOND, SECOND
 from tondo.features.errors import DeadlinePassed
+from tondo.features.system import fibers
 from tondo.features.system.deadline import NO_DEADLINE, Deadline, current_deadline
 from tondo.features.system.request_caller import CURRENT_CALLER
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.own_code.main import METADATA_FILE
-from tondo.training.package.own_code.process import CodeFailed, ModelProcess, ProcessEnded
+from tondo.training.package.own_code.process import (
+    CodeFailed,
+    ModelProcess,
+    ProcessEnded,
+    ScoringProcess,
+)
 from tondo.training.package.own_code.quarantine import Quarantine
 from tondo.training.package.runtimes.port import Runtime
 
@@ -57,8 +64,17 @@ class _PredictionCall:
     seconds: float = 0.0
 
 
-class OwnCodeRuntime(Runtime):
-    """Runs a custom-code model, batching requests that arrive while its process is busy.
+@dataclass(frozen=True, slots=True)
+class ProcessSetup:
+    """How to start a model's process, how long a batch should take, and what it must return."""
+
+    start: Callable[[], ScoringProcess]
+    batch_us: int = _TARGET_BATCH_TIME_US
+    answer: Answer | None = None
+
+
+class ProcessRuntime(Runtime):
+    """Runs a model in another process, batching requests that arrive while that is busy.
 
     A process that exits or exceeds a limit is restarted. Its requests are retried individually, so
     that only the offending request fails. A caller that repeatedly causes this is moved to a second
@@ -67,11 +83,14 @@ class OwnCodeRuntime(Runtime):
 
     is_apart = True
 
-    def __init__(self, path: Path, answer: Answer) -> None:
-        """Starts the model process. Raises CodeFailed or ProcessEnded if loading fails."""
+    def __init__(self, set_up: Callable[[Path], ProcessSetup]) -> None:
+        """Starts the process, after ``set_up`` has put its files into a temporary folder.
+
+        Raises CodeFailed or ProcessEnded if loading fails.
+        """
         self._quarantine = Quarantine()
         self._failures = deque[tuple[float, str]](maxlen=1_000)
-        self._new_worker = partial(_ModelWorker, path, answer, self._quarantine, self._failures)
+        self._new_worker = partial(_ModelWorker, set_up, self._quarantine, self._failures)
         self._worker = self._new_worker()
         self._isolated_worker: _ModelWorker | None = None
         self._lock = threading.Lock()
@@ -83,8 +102,11 @@ class OwnCodeRuntime(Runtime):
         with self._lock:  # so that no call is queued on a closed worker
             self._worker_for(CURRENT_CALLER.get()).put(call)
         remaining_us = call.deadline.left()
+        timeout_s = None if remaining_us > DAY else remaining_us / SECOND
         try:
-            return call.scores.result(None if remaining_us > DAY else remaining_us / SECOND)
+            if fibers.can_wait():
+                return fibers.wait_for_thread(call.scores, timeout_s)
+            return call.scores.result(timeout_s)
         except TimeoutError:
             call.scores.cancel()
             raise _deadline_error() from None
@@ -95,9 +117,8 @@ class OwnCodeRuntime(Runtime):
         call.scores.result()
         return call.seconds
 
-    def result_names(self) -> list[str]:
-        """Returns the model's output column names, or [] before its first prediction."""
-        return self._worker.process.result_names
+    def cpu_time_ns(self) -> int:
+        return thread_time_ns() + self._worker.cpu_ns
 
     def _worker_for(self, caller: int) -> _ModelWorker:
         now = time.monotonic()
@@ -132,24 +153,44 @@ class OwnCodeRuntime(Runtime):
             self._isolated_worker.close()
 
 
+class OwnCodeRuntime(ProcessRuntime):
+    """Runs a custom-code model."""
+
+    def __init__(self, path: Path, answer: Answer) -> None:
+        super().__init__(partial(_unpack_code, path, answer))
+
+    def result_names(self) -> list[str]:
+        """Returns the model's output column names, or [] before its first prediction."""
+        return list(self._worker.process.result_names)
+
+
+def _unpack_code(path: Path, answer: Answer, folder: Path) -> ProcessSetup:
+    with ZipFile(path) as archive:
+        archive.extractall(folder)
+    metadata = orjson.loads((folder / METADATA_FILE).read_bytes()) | {"answer": answer.data()}
+    (folder / METADATA_FILE).write_bytes(orjson.dumps(metadata))
+    batch_us = metadata.get("batch_time", _TARGET_BATCH_TIME_US)
+    return ProcessSetup(partial(ModelProcess, folder, metadata), batch_us, answer)
+
+
 class _ModelWorker:
     """A thread that feeds queued calls to one model process.
 
     If the model fails to load, calls are forwarded to the ``fallback`` worker.
     """
 
-    process: ModelProcess
+    process: ScoringProcess
+    cpu_ns = 0
+    """The CPU time that this thread and its process have spent on batches that succeeded."""
 
     def __init__(
         self,
-        path: Path,
-        answer: Answer,
+        set_up: Callable[[Path], ProcessSetup],
         quarantine: Quarantine,
         failures: deque[tuple[float, str]],
         fallback: _ModelWorker | None = None,
     ) -> None:
-        self._path = path
-        self._answer = answer
+        self._set_up = set_up
         self._quarantine = quarantine
         self._failures = failures
         self._fallback = fallback
@@ -171,16 +212,9 @@ class _ModelWorker:
         """Loads the model and serves calls until the worker is closed."""
         with ExitStack() as stack:
             try:
-                self._folder = Path(stack.enter_context(temporary_model_folder()))
-                with ZipFile(self._path) as archive:
-                    archive.extractall(self._folder)
-                self._metadata = orjson.loads((self._folder / METADATA_FILE).read_bytes())
-                self._metadata |= {"answer": self._answer.data()}
-                (self._folder / METADATA_FILE).write_bytes(orjson.dumps(self._metadata))
-                self._batch_seconds = (
-                    self._metadata.get("batch_time", _TARGET_BATCH_TIME_US) / SECOND
-                )
-                self.process = ModelProcess(self._folder, self._metadata)
+                self._setup = self._set_up(Path(stack.enter_context(temporary_model_folder())))
+                self._batch_seconds = self._setup.batch_us / SECOND
+                self.process = self._setup.start()
             except Exception as error:
                 self.loaded.set_exception(error)
                 self._forward_calls(error)
@@ -259,18 +293,20 @@ class _ModelWorker:
     def _predict_timed(self, matrix: Matrix) -> tuple[Floats, float]:
         """Runs the model and returns its scores and the elapsed seconds."""
         self._restart_if_needed()
-        start_time = time.perf_counter()
+        start_time, start_cpu_ns = time.perf_counter(), thread_time_ns() + self.process.cpu_ns
         try:
             scores = self.process.predict(matrix)
         except ProcessEnded as error:
             self._restart_reason = str(error)
             raise
         seconds = time.perf_counter() - start_time
+        self.cpu_ns += thread_time_ns() + self.process.cpu_ns - start_cpu_ns
         scale_factor = self._batch_seconds / seconds
         self._max_rows = min(_MAX_BATCH_ROWS, scale_factor * len(matrix))
         if self.process.exceeds_memory_limit():
             self._restart_reason = "the process exceeded its memory limit"
-        expected_shape = self._answer.shape(len(matrix))
+        answer = self._setup.answer
+        expected_shape = answer.shape(len(matrix)) if answer else scores.shape
         if scores.shape != expected_shape:
             message = f"predict returned shape {scores.shape}, expected {expected_shape}"
             if scores.shape[:1] != expected_shape[:1]:
@@ -285,7 +321,7 @@ class _ModelWorker:
         _log.warning("restarting the model process: %s", self._restart_reason)
         self.process.end()
         try:
-            self.process = ModelProcess(self._folder, self._metadata)
+            self.process = self._setup.start()
             self._restart_reason = ""
         except Exception:
             _log.exception("failed to restart the model process")

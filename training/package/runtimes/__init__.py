@@ -100,9 +100,9 @@ def _create_runtime(kind: str, path: Path, answer: Answer, device: str) -> Runti
 
         return LightGBMRuntime(path)
     if kind == "onnx":
-        from tondo.training.package.runtimes.onnx import OnnxRuntime
+        from tondo.training.package.runtimes.onnx import open_onnx
 
-        return OnnxRuntime(path, answer, device)
+        return open_onnx(path, answer, device)
     if kind == "python":
         from tondo.training.package.own_code.runtime import OwnCodeRuntime
 

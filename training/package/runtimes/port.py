@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from time import perf_counter
+from time import perf_counter, thread_time_ns
 from typing import Protocol
 
 from tondo.training.package.answer import Answer
@@ -26,6 +26,10 @@ class Runtime(Protocol):
         start_time = perf_counter()
         self.predict(matrix)
         return perf_counter() - start_time
+
+    def cpu_time_ns(self) -> int:
+        """Reads a clock that advances by the CPU time of this thread's calls, wherever they run."""
+        return thread_time_ns()
 
     def process_memory_bytes(self) -> int:
         """Returns the memory used by the model's dedicated process, or 0 if it has none."""
@@ -54,6 +58,9 @@ class SortedQuantilesRuntime(Runtime):
 
     def check(self, matrix: Matrix) -> float:
         return self.unordered.check(matrix)
+
+    def cpu_time_ns(self) -> int:
+        return self.unordered.cpu_time_ns()
 
     def process_memory_bytes(self) -> int:
         return self.unordered.process_memory_bytes()

@@ -20,8 +20,7 @@ from tondo.training.package.structure.forest import LEAF, check_splits, count_re
 from tondo.training.package.structure.onnx_graphs import (
     all_graphs,
     all_nodes,
-    drop_weights,
-    inline_functions,
+    strip_for_analysis,
 )
 
 _STANDARD_DOMAINS = {"": "", "ai.onnx": "", "ai.onnx.ml": "ai.onnx.ml"}
@@ -44,9 +43,8 @@ def check_onnx(content: bytes, columns: int) -> None:
     _check_operators(model)
     for tensor in _iter_tensors(model):
         _check_tensor(tensor)
-    drop_weights(model)
     # A function can take its trees from the attributes of each call.
-    _check_trees(inline_functions(model), columns)
+    _check_trees(strip_for_analysis(model), columns)
 
 
 def _check_operators(model: Any) -> None:

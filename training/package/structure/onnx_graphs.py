@@ -12,7 +12,7 @@ import onnx.inliner
 from tondo.features.errors import DamagedData
 from tondo.training.package.reasons import summarize_error
 
-_MAX_SHAPE_VALUES = 4096
+MAX_SHAPE_VALUES = 4096
 """Larger constants are weights, whose values shape inference does not need."""
 
 
@@ -62,8 +62,14 @@ def inline_functions(model: Any) -> Any:
         raise DamagedData(f"the model's functions are invalid: {summarize_error(error)}") from error
 
 
-def drop_weights(model: Any) -> None:
-    """Removes the values of large constants, because each analysis copies the whole model."""
+def load_for_analysis(content: bytes) -> Any:
+    """Parses a model, and simplifies it with ``strip_for_analysis``."""
+    return strip_for_analysis(onnx.load_model_from_string(content))
+
+
+def strip_for_analysis(model: Any) -> Any:
+    """Removes the values of large constants, since the library copies models, and inlines."""
     for tensor in model.graph.initializer:
-        if math.prod(tensor.dims) > _MAX_SHAPE_VALUES:
+        if math.prod(tensor.dims) > MAX_SHAPE_VALUES:
             tensor.ClearField("raw_data")
+    return inline_functions(model)
