@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from tondo.features.durations import MILLISECOND, MINUTE, SECOND, is_multiple
 from tondo.features.errors import DefinitionError
 from tondo.features.findings import Finding
-from tondo.features.language.expressions import Call, DurationLit, Expr, Lit, walk
+from tondo.features.language.expressions import Call, DurationLit, Expr, Lit
 from tondo.features.language.units.findings import Findings
 from tondo.features.language.units.quantities import (
     CONSTANT,
@@ -53,8 +53,8 @@ class ProductConverter:
 
     def convert(self, call: Call) -> Term:
         """Converts a product or quotient as a whole, so the order of factors does not matter."""
-        if self.is_legacy and self._has_manual_conversion(call):
-            if any(isinstance(node, DurationLit) for node in walk(call)):
+        if self.is_legacy and (divisor := self._manually_converted_divisor(call)) is not None:
+            if isinstance(divisor, DurationLit):  # with a plain number, all is computed as written
                 self.findings.warn(_MANUAL_CONVERSION_ERROR)
             return Term(call, COUNT)
         factors = list(_flatten_factors(call, 1))
@@ -74,10 +74,10 @@ class ProductConverter:
         self._add_constant_factors(call, quantity)
         return Term(_replace_factors(call, iter(terms)), quantity, Term(unconverted_expr, UNKNOWN))
 
-    def _has_manual_conversion(self, call: Call) -> bool:
-        """Whether the call already converts its units, as in ``(t1 - t2) / days(1) * 1e6``."""
+    def _manually_converted_divisor(self, call: Call) -> Expr | None:
+        """Returns the divisor of a call that converts its units, like ``age / days(1) * 1e6``."""
         if call.op != "mul":
-            return False
+            return None
         for ratio, factor in (call.args, call.args[::-1]):
             if constant_value(factor) == SECOND and isinstance(ratio, Call) and ratio.op == "div":
                 seconds, divisor = ratio.args
@@ -85,8 +85,9 @@ class ProductConverter:
                 is_constant = isinstance(divisor, Lit) and divisor.value != SECOND
                 if is_constant and self.convert_factor(divisor).quantity.unit in (0, 1):
                     term = self.convert_factor(seconds)
-                    return term.expr is seconds and term.quantity.unit == SECOND
-        return False
+                    is_seconds = term.expr is seconds and term.quantity.unit == SECOND
+                    return divisor if is_seconds else None
+        return None
 
     def _convert_durations(
         self, terms: list[Term], signs: list[int]

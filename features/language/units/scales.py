@@ -119,7 +119,7 @@ class ScaleCheck:
     def _visit_product(self, call: Call, left: Scale | None, right: Scale | None) -> Scale | None:
         # Two named columns may well be a rate, such as minutes of calls per day.
         if call.op != "mul" and left and right and not (left.column and right.column):
-            self._check_units_match(left, right)
+            self._check_units_match(left, right, may_be_rate=True)
         scale, factor = left, call.args[1]
         if call.op == "mul" and left is None:
             scale, factor = right, call.args[0]
@@ -207,7 +207,9 @@ class ScaleCheck:
         is_duration = op == "mod" or (op == "sub" and constant_value(args[1]) is None)
         return replace(first_scale, is_epoch=first_scale.is_epoch and not is_duration)
 
-    def _check_units_match(self, first: Scale, second: Scale) -> None:
+    def _check_units_match(self, first: Scale, second: Scale, *, may_be_rate: bool = False) -> None:
+        # After a factor such as 44, a value's unit is only a guess.
+        is_certain = not may_be_rate and _units_differ(first.unit, second.unit)
         if not math.isclose(first.unit, second.unit):
             first, second = _without_multiplier(first), _without_multiplier(second)
         if _units_differ(first.unit, second.unit):
@@ -217,7 +219,7 @@ class ScaleCheck:
                     f"combines {_describe_scale(first)} with {_describe_scale(second)}",
                     f"Convert the second value with {_format_factor(second.unit / first.unit)} "
                     "(in parentheses), or add * 1 to confirm that the units are correct.",
-                    severity="error",
+                    severity="error" if is_certain else "warning",
                 )
             )
 

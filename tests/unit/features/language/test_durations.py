@@ -100,6 +100,7 @@ TRUE_VALUES = [
     (ref("count") / IDLE * days(np.int64(200)) > 1.99, True),
     (ref("count") / IDLE * days(200) < 2.01, True),
     (f.last(col("due") + col("n") * days(1)), NOW - timedelta(107)),
+    (f.last(col("due") + (LATE + days(2)) / 4), NOW - timedelta(107)),
 ]
 
 
@@ -171,13 +172,13 @@ def test_generated_products_equal_arithmetic_in_seconds() -> None:
             (a, x, p), (b, y, q) = factors[place : place + 2]
             joined = (a * 1.0 * b, x * y, p + q) if rng.random() < 0.2 else (a * b, x * y, p + q)
             factors[place : place + 2] = [joined if is_product else (a / b, x / y, p - q)]
+        units = Units(SOURCE.columns)
         try:
+            units.convert_all("v", {"x": factors[0][0]}, ["x"])
+            if units.findings["x"].warnings:  # a plan refuses it, or says that it is suspect
+                continue
             result = value(f.last(factors[0][0]))
         except f.DefinitionError:
-            continue
-        units = Units(SOURCE.columns)
-        units.convert_all("v", {"x": factors[0][0]}, ["x"])
-        if units.findings["x"].warnings:  # it is computed as written, and a plan says so
             continue
         if result is not None:  # a product of integers can overflow
             assert result == pytest.approx(factors[0][1], rel=1e-9, abs=0), factors[0][0]

@@ -161,7 +161,7 @@ def generated_members(numbers, doubled, external):
 @pytest.mark.thorough
 @pytest.mark.parametrize("seed", range(3))
 def test_generated_changes_equal_a_full_join(sets: Sets, seed: int, monkeypatch) -> None:
-    for module in ("join", "joining.spine"):
+    for module in ("joining.engine", "joining.spine"):
         monkeypatch.setattr(f"tondo.features.offline.{module}.PART_ROWS", 16)
     rng, schema = random.Random(seed), {"k": int, "t": datetime, "x": int}
     doubled = derived("select k, t, 2 * x as x from lines", schema=schema)
