@@ -14,7 +14,6 @@ from typing import Any, Never
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregate_functions import validate_k
 from tondo.features.language.aggregations import Aggregation, EventCount
-from tondo.features.language.attributes import SuggestsMethods, method_names
 from tondo.features.language.expressions import Col, Expr, Operand, col, to_expr
 from tondo.features.language.functions.registry import explain_arguments
 from tondo.features.values.frozen import FrozenMap
@@ -28,23 +27,21 @@ _MAPPING_HINT = (
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class EventSequence(SuggestsMethods):
+class EventSequence(Operand):
     """The aligned lists of ``last_events``. ``sequence["price"]`` selects one of them."""
 
     columns: Mapping[str, Aggregation]
     _noun = "last_events()"
 
-    def _hints(self) -> Mapping[str, str]:
-        first = next(iter(self.columns))
-        hint = f"Select a column first, as in last_events(…)[{first!r}]."
-        return dict.fromkeys(method_names(Operand), hint)
+    def _as_expr(self) -> Never:
+        raise DefinitionError(
+            "last_events() has one list per column, so it cannot be used as a single value",
+            f"Select a column first, as in last_events(…)[{next(iter(self.columns))!r}].",
+        )
 
-    def __getitem__(self, name: str) -> Aggregation:
+    def __getitem__(self, name: Any) -> Aggregation:
         if not isinstance(name, str):
-            raise DefinitionError(
-                f"last_events()[{name!r}] requires the name of a column",
-                f"Select a column first, as in last_events(…)[{next(iter(self.columns))!r}][0].",
-            )
+            self._as_expr()  # explains that a column must be selected
         if name not in self.columns:
             raise DefinitionError(
                 f"last_events() has no column {name!r}", did_you_mean(name, self.columns, "columns")
