@@ -95,8 +95,6 @@ AS_ONNX = {
             [("a", logistic()), ("b", trees(ensemble.ExtraTreesClassifier))]
         )
     ),
-}
-WITH_SKLEARN = {
     "normalized": pipeline(
         linear_model.LogisticRegression(max_iter=500),
         make_pipeline(SimpleImputer(), preprocessing.Normalizer()),
@@ -112,6 +110,8 @@ WITH_SKLEARN = {
             SimpleImputer(), preprocessing.StandardScaler(), preprocessing.PolynomialFeatures()
         ),
     ),
+}
+WITH_SKLEARN = {
     "words of texts": pipeline(
         logistic(),
         texts=make_pipeline(
