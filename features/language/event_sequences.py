@@ -39,7 +39,7 @@ class EventSequence(Operand):
             f"Select a column first, as in last_events(…)[{next(iter(self.columns))!r}].",
         )
 
-    def __getitem__(self, name: Any) -> Aggregation:
+    def __getitem__(self, name: Any) -> Aggregation:  # type: ignore[override]
         if not isinstance(name, str):
             self._as_expr()  # explains that a column must be selected
         if name not in self.columns:
@@ -108,7 +108,7 @@ def _named_inputs(columns: Any) -> dict[str, Expr]:
     values = columns.values() if isinstance(columns, Mapping) else columns
     exprs = [col(value) if isinstance(value, str) else to_expr(value) for value in values]
     if isinstance(columns, Mapping):
-        names = [*columns]
+        names: list[Any] = [*columns]
     else:
         names = [expr.name if isinstance(expr, Col) else None for expr in exprs]
     if not all(isinstance(name, str) for name in names):
