@@ -54,6 +54,7 @@ from tondo.examples.bench.sandbox import assign_ports
 from tondo.examples.bench.store_misses import measure_stores
 from tondo.examples.bench.tail_latency import Server, compare_with_bare
 from tondo.examples.demo.stage import FAMILY
+from tondo.features.system.extras import is_module_missing
 from tondo.serving.environment import serve_environment
 from tondo.serving.models.desired import load_state
 from tondo.serving.monitoring.metrics import NullExporter
@@ -110,6 +111,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             client, folder / "stores", platform.settings.online, p99_requests
         )
         batching = measure_batching(client, folder / "batching")
+        sequence_values, sequence_ratios = _measure_sequences(folder / "sequences")
     multi_model_stats = run_in_new_process(measure_models, max(100, round(scale * _MODEL_COUNT)))[
         "values"
     ]
@@ -128,6 +130,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             **tail_values,
             **store_values,
             **batching["values"],
+            **sequence_values,
             "requests": sum(stats["requests"] for stats in tondo_runs)
             + values["open_loop_requests"],
             "errors": sum(stats["errors"] for stats in tondo_runs) + values["open_loop_errors"],
@@ -141,6 +144,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             **tail_ratios,
             **store_ratios,
             **batching["ratios"],
+            **sequence_ratios,
             "tier1_p99_under_flood": values["tier1_p99_under_flood_ms"]
             / values["tier1_p99_alone_ms"],
             "cpu_with_4_replicas": values["cpu_us_with_4_replicas"]
@@ -148,6 +152,17 @@ def run(platform: Platform, size: int | None = None) -> Json:
         },
         packages=("ray", "onnxruntime"),
     )
+
+
+def _measure_sequences(folder: Path) -> tuple[Json, Json]:
+    """Returns the values and ratios of a network with sequences, or none without PyTorch."""
+    if is_module_missing("torch"):
+        return {}, {}
+    from tondo.examples.bench.networks.predictions import compare_predictions
+
+    values = run_in_new_process(compare_predictions, folder)
+    ours = [name for name in values if not name.startswith("bare_")]
+    return values, {f"{name}_vs_bare": values[name] / values[f"bare_{name}"] for name in ours}
 
 
 def run_profile(platform: Platform) -> Json:

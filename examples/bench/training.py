@@ -106,6 +106,7 @@ def _compare_on_ray(
             values |= {"network_rows_per_s": speed, "plain_network_rows_per_s": plain_speed}
             ratios["network_speed_vs_plain_loop"] = speed / plain_speed
             baselines.append("a plain PyTorch training loop")
+            _add_own_network(folder, rows, values, ratios)
         if not is_module_missing("optuna"):
             job = create_job(folder, min(rows, SEARCH_ROWS))
             search_timings = compare_search(job, folder / "search")
@@ -116,6 +117,22 @@ def _compare_on_ray(
                 ratios[f"{kind}_time_vs_plain_optuna"] = ratio
             baselines.append("Optuna in a plain loop")
     return values, ratios, baselines
+
+
+def _add_own_network(folder: Path, rows: int, values: Json, ratios: dict[str, float]) -> None:
+    from tondo.examples.bench.networks.loops import compare_memory, compare_speed
+
+    values |= compare_speed(folder, rows // 2) | compare_memory(folder, rows)
+    pairs = {
+        "module_speed_vs_plain_loop": ("module_rows_per_s", "plain_module_rows_per_s"),
+        "module_memory_with_10x_rows": ("module_memory_10x_bytes", "module_memory_bytes"),
+    }
+    if not is_module_missing("lightning"):
+        from tondo.examples.bench.networks.workers import compare_workers
+
+        values |= compare_workers(folder, rows // 2)
+        pairs["module_speed_vs_lightning"] = "module_workers_rows_per_s", "lightning_rows_per_s"
+    ratios |= {name: values[ours] / values[other] for name, (ours, other) in pairs.items()}
 
 
 def create_job(folder: Path, rows: int) -> TrainingJob:

@@ -85,6 +85,7 @@ def test_the_python_surface_has_these_names() -> None:
     assert " ".join(tondo.__all__) == "LocalModel Store __version__ connect init load open"
     assert set(tondo.training.__all__) == {
         *("CanvasModel", "Gates", "Resources", "Spine", "TrainingSet", "load_training_set"),
+        *("Bytes", "Image", "Tokens"),
         *("Candidates", "Label", "NaiveRules", "Nearest", "custom_model", "fit_sklearn"),
         *("Metric", "RandomSplit", "RollingSplit", "TimeSplit"),
     }

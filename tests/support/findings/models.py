@@ -42,6 +42,11 @@ split = RollingSplit(train=days(10), validate=days(5), test=days(10))
 options = dict(family="p.m", service="s", spine=spine, split=split, answer="value")
 MODEL = CanvasModel(**options | dict({model}))
 """
+_NETWORK = """import torch
+class Net(torch.nn.Linear):
+    def __init__(self, inputs): super().__init__(inputs.numbers, 1)
+    def forward(self, x): return super().forward(x.numbers)[:, 0] + {}
+"""
 _ROWS = """rows = Source('rows', table='lake.rows', event_time='t')
 r = RequestView('r', request=dict(a=float, b=float), features=dict(a=col('a'), b=col('b')))
 s = FeatureService('s', [r, {}])"""
@@ -94,6 +99,13 @@ def calibration(lab):
 @case
 def champion_declined(lab):
     return filter(None, [decline_remark("auc", {"auc": lab(0.4, 0.85)}, {"auc": 0.9})])
+
+
+@case
+def not_exported(lab):
+    extra = lab("torch.tensor([float(a > 0) for a in x['r__a'].tolist()])", "0")
+    lab.file("p/models/m/net.py", _NETWORK.format(extra))
+    train(prepare(lab, "module=__import__('net').Net"))
 
 
 @case
