@@ -46,7 +46,8 @@ def select_hyperparameters(
     The test rows are not used. Writes the ranked trials (``trials.json``) and a plot to the run's
     folder. An interrupted search resumes with its original data files.
     """
-    folder, project = inputs.folder / SEARCH_FOLDER, inputs.caching and inputs.caching.project
+    folder = inputs.folder / SEARCH_FOLDER
+    project = inputs.caching.project if inputs.caching else None
     frame = frame_for_service(model.service, inputs.frames, inputs.plans)
     about = {"features": frame.plan.fingerprint}
     ports.report(Progress("prepare"))

@@ -43,7 +43,7 @@ class Curve:
     def _add_point(self, position: int, value: float, progress: Progress) -> None:
         self.points.append((position, value))
         self.reason = (
-            f"{self._metric} {format_score(self._best)} after {progress.done} rounds "
+            f"{self._metric} {format_score(self._best)} in round {progress.done} "
             "was too far behind other trials"
         )
 
