@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import pickle
 import subprocess
 import sys
 from dataclasses import replace
 from zipfile import ZipFile
 
 import pytest
-from ray import cloudpickle
 
 from tests.support.app.promotion_lab import Lab
 from tests.support.training.killed_search import made_job
@@ -88,7 +88,7 @@ def test_a_worker_has_the_packages_before_it_unpickles_the_jobs_code(tmp_path):
     metric = Metric("rate", per_row=__import__("fare_rules").rate, better="lower")
     job = replace(made_job(tmp_path), metric=metric, requirements=requirements)
     code = "import pickle, sys; print(pickle.load(sys.stdin.buffer).metric.function())"
-    output = subprocess.check_output([sys.executable, "-c", code], input=cloudpickle.dumps(job))
+    output = subprocess.check_output([sys.executable, "-c", code], input=pickle.dumps(job))
     assert output.strip() == b"1"
 
 
