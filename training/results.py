@@ -9,6 +9,7 @@ class ModelAnswer(TypedDict):
     kind: str
     names: NotRequired[list[str]]
     width: NotRequired[int]
+    kinds: NotRequired[list[str]]  # of each output, if one is a probability
     kinds: NotRequired[list[str]]  # of each name, if they differ
 
 

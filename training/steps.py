@@ -153,7 +153,7 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
         columns=input_names(dataset.columns),
         items=item_column_indexes(model, dataset),
         offset=offset.values if offset else None,
-        network=network_spec(model, dataset),
+        network=network_spec(model, dataset.columns),
         start=_parent_model(context, dataset),
         requirements=Requirements(model.requirements),
     )

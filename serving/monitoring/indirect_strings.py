@@ -17,8 +17,8 @@ from tondo.training.package.columns import MAX_CATEGORIES, STRING_DTYPE, frequen
 
 
 def indirect_string_columns(package: Package) -> list[str]:
-    """Returns the string inputs that have no stored histogram, excluding tokenized free text."""
-    columns = (column for column in package.manifest.columns if not column.tokenizer)
+    """Returns the string inputs that have no stored histogram, excluding free text and images."""
+    columns = (column for column in package.manifest.columns if not column.expands_text)
     inputs = {name for column in columns for name in column.expr.names()}
     inputs -= package.baseline().features.keys()
     return [

@@ -155,7 +155,7 @@ def reference_histogram(bins: Bins) -> Histogram:
 
 def _feature_names(column: MatrixColumn) -> list[str]:
     """Returns the feature name for each matrix index that a column occupies, or ""."""
-    name = column.expr.name if isinstance(column.expr, Col) and not column.tokenizer else ""
+    name = column.expr.name if isinstance(column.expr, Col) and not column.expands_text else ""
     name = name or gathered_output(column.expr)
     if column.length is None:
         return [name]

@@ -37,7 +37,10 @@ ROOM_MAY = {
     "examples": {"httpx", "numpy", "orjson", "psutil", "pyarrow", "ray", "rich", "typer", "yaml"},
 }
 
-NETWORKS = ("epochs", "networks", "text", "torch")
+NETWORKS = (
+    *("batches", "epochs", "modules/", "network_state", "networks", "objectives", "optimizers"),
+    *("parallel", "text", "torch"),
+)
 
 # Drivers and frameworks, each in the one file or folder that speaks to them.
 ONLY_HERE_MAY = {
@@ -93,6 +96,8 @@ ONLY_HERE_MAY = {
     "training/package/candidates/clusters": {"faiss"},
     "training/package/candidates/index": {"msgpack"},
     "training/package/candidates/tower": {"safetensors"},
+    "training/trainers/modules/export": {"onnx_ir"},
+    "training/package/binary": {"PIL"},
     "training/package/columns": {"tokenizers"},
     "training/trainers/pretrained": {"huggingface_hub"},
     "training/package/runtimes/": {
@@ -156,6 +161,7 @@ ONLY_HERE_MAY = {
     "app/client/display": {"pandas"},
     "app/client/summarized": {"pandas"},
     "app/models/inspection/client": {"pandas"},
+    "app/models/runs/client": {"pandas"},
     "app/api/agents/server": {"anyio", "mcp"},
     "app/installation/node_certificate": {"cryptography"},
     "app/installation/postgres": {"psycopg"},
@@ -171,6 +177,8 @@ ONLY_HERE_MAY = {
     "examples/bench/batching": {"safetensors", "torch"},
     "examples/bench/fine_tuning": {"peft", "transformers"},
     "examples/bench/growth/refresh": {"deltalake", "pyiceberg"},
+    "examples/bench/networks/workers": {"lightning"},
+    "examples/eta/": {"network", "torch"},
     "examples/bench/pipelines": {"joblib", "sklearn"},
     "examples/bench/recommendations/in_process": {"faiss"},
     "examples/bench/retraining": {"mlflow", "xgboost"},

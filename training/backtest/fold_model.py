@@ -86,7 +86,7 @@ class Scorer:
         """Returns False for rows with a list longer than any in training, which serving rejects."""
         mask = np.ones(rows.num_rows, bool)
         for column in self.model.columns:
-            if column.length and not column.tokenizer and self.model.framework != "python":
+            if column.length and not column.expands_text and self.model.framework != "python":
                 lists = compute_column(column.expr, output_types(self.plan), rows)
                 mask &= np.asarray(lists.value_lengths().fill_null(0)) <= column.length
         return mask

@@ -22,7 +22,7 @@ def precision_loss_warning(
     name: str, column: MatrixColumn, plan: ServicePlan, splits: Sequence[pa.Table]
 ) -> Finding | None:
     """Returns a warning if a column loses significant precision as float32, or None otherwise."""
-    if column.categories is not None or column.tokenizer:
+    if column.categories is not None or column.expands_text:
         return None
     for rows in splits:
         values = compute_column(column.expr, output_types(plan), rows.select(column.expr.names()))

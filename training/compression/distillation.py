@@ -32,7 +32,7 @@ def distillation_blocker(teacher: Package) -> str:
     """Returns the reason that a model cannot be distilled, or "" if it can."""
     if teacher.manifest.answer.kind not in SCALAR_KINDS:
         return "distillation supports only models that predict a single number"
-    if any(column.tokenizer for column in teacher.manifest.columns):
+    if any(column.expands_text for column in teacher.manifest.columns):
         return "distillation does not support text columns"
     return ""
 

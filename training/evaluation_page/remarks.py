@@ -111,7 +111,7 @@ def _feature_warnings(dataset: Dataset, package: Package, offset: str) -> Iterat
             )
 
 
-def _string_codes(column: MatrixColumn, package: Package, table: pa.Table) -> Matrix:
+def _string_codes(column: MatrixColumn, package: Package, table: pa.Table) -> Any:
     """Numbers the distinct strings of a column, with NaN for missing ones."""
     strings = compute_column(column.expr, output_types(package.plan), table)
     return text_codes(pa.chunked_array([strings]), ())

@@ -252,8 +252,8 @@ def _train_worker(config: dict[str, Any]) -> bool:
     if rank == 0:
         attempts = store.read(_ATTEMPTS_KEY) or []
         store.write(_ATTEMPTS_KEY, [*attempts, [os.getpid(), start.rounds]])
-    # XGBoost and LightGBM would spend seconds importing sklearn, which only estimators need.
-    sys.modules.setdefault("sklearn", None)  # type: ignore[arg-type]
+    if job.network is None:  # XGBoost and LightGBM would spend seconds importing sklearn
+        sys.modules.setdefault("sklearn", None)  # type: ignore[arg-type]
     trainer = local_trainer(config["framework"], GPU if config["gpus"] else CPU)
     if config["framework"] == "lightgbm" and world_size > 1:
         job = _with_network_parameters(job)

@@ -27,7 +27,7 @@ def decode_binary(text: str, shape: tuple[int, ...]) -> list[int]:
 
 
 def _read_pixels(content: bytes, channels: int, height: int, width: int) -> list[int]:
-    from PIL import Image, ImageOps
+    from PIL import Image, ImageOps, UnidentifiedImageError
 
     try:
         with Image.open(BytesIO(content), formats=_IMAGE_FORMATS) as image:
@@ -38,9 +38,9 @@ def _read_pixels(content: bytes, channels: int, height: int, width: int) -> list
                 upright = upright.point(lambda value: value / 257)
             converted = upright.convert("RGB" if channels == 3 else "L")
             resized = converted.resize((width, height), Image.Resampling.BILINEAR)
-    except Image.UnidentifiedImageError:
+    except UnidentifiedImageError:
         raise ValueError("is not a PNG, JPEG or WebP image") from None
     except Exception as error:  # the decoders have no common error class
         raise ValueError(f"is an image that cannot be read: {summarize_error(error)}") from None
-    pixels: list[int] = np.atleast_3d(resized).transpose(2, 0, 1).ravel().tolist()
+    pixels: list[int] = np.atleast_3d(np.asarray(resized)).transpose(2, 0, 1).ravel().tolist()
     return pixels

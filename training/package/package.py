@@ -27,14 +27,15 @@ from tondo.training.package.columns import (
 from tondo.training.package.devices import CPU
 from tondo.training.package.digest import tree_digest
 from tondo.training.package.input_checks import with_row_checks, with_table_checks
-from tondo.training.package.manifest import Manifest, parse_manifest
+from tondo.training.package.manifest import Manifest, parse_column, parse_manifest
+from tondo.training.package.own_code.archive import read_data_file
 from tondo.training.package.own_code.values import compile_value_rows, compile_value_table
-from tondo.training.package.runtimes import Runtime, open_runtime
+from tondo.training.package.runtimes import FILES, Runtime, open_runtime
 from tondo.training.package.samples import read_samples, to_serving_rows
 
 MANIFEST_FILE = "manifest.json"
 BASELINE_FILE = "baseline.json"
-WEIGHTS_FILE = "weights.safetensors"
+WEIGHTS_FILE, NETWORK_FILE = "weights.safetensors", "network.json"
 HELD_OUT_FOLDER = "held-out"
 TOWERS_FOLDER = "towers"
 
@@ -81,6 +82,13 @@ class Package:
     def is_refit(self) -> bool:
         """Whether the model was refitted on all rows, including its test rows."""
         return (self.path / HELD_OUT_FOLDER).is_dir()
+
+    def encoded_columns(self) -> tuple[MatrixColumn, ...]:
+        """Returns the columns with their vocabularies, also if an isolated network encodes them."""
+        if not self.has_own_code or not (self.path / WEIGHTS_FILE).exists():
+            return self.manifest.columns
+        description = orjson.loads(read_data_file(self.path / FILES["python"], NETWORK_FILE))
+        return tuple(parse_column(*each) for each in description["columns"])
 
     def held_out(self) -> Package:
         """Returns the model that was tested: this one, unless it was refitted on all rows."""

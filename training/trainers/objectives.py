@@ -139,7 +139,7 @@ def _losses(
             label.reshape(len(label), -1).T,
             strict=True,
         )
-        losses = torch.stack([_losses(Answer(kind), *pair, "none") for kind, *pair in columns], 1)
+        losses = torch.stack([_losses(Answer(k), x, y, "none") for k, x, y in columns], 1)
     else:
         return functional.mse_loss(outputs, label, reduction=reduction)
     return losses.mean() if reduction == "mean" else losses

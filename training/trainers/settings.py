@@ -54,9 +54,9 @@ def resolve_module_settings(
     Raises BadInput for a parameter that is invalid, missing or would have no effect.
     """
     signature, title = inspect.signature(module), getattr(module, "__name__", "the module")
-    _, *accepted = [*signature.parameters.values()] or [None]
-    takes_any = any(each and each.kind is each.VAR_KEYWORD for each in accepted)
-    names = {each.name for each in accepted if each and each.kind is not each.VAR_KEYWORD}
+    accepted = [*signature.parameters.values()][1:]
+    takes_any = any(each.kind is each.VAR_KEYWORD for each in accepted)
+    names = {each.name for each in accepted if each.kind is not each.VAR_KEYWORD}
     settings, arguments = dict(MODULE_DEFAULTS), {}
     for key, value in parameters.items():
         if key in MODULE_DEFAULTS:

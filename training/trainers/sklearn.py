@@ -45,7 +45,11 @@ from tondo.training.trainers.estimators.graph import (
     pipeline_to_graph,
 )
 from tondo.training.trainers.estimators.imputation import impute_missing, required_medians
-from tondo.training.trainers.estimators.opaque import conversion_blocker, reason_to_store
+from tondo.training.trainers.estimators.opaque import (
+    conversion_blocker,
+    find_parts,
+    reason_to_store,
+)
 from tondo.training.trainers.estimators.probes import ProbedColumn
 from tondo.training.trainers.estimators.readers import (
     InputStep,
@@ -193,6 +197,8 @@ def convert_estimator(
     """
     import sklearn
 
+    from tondo.training.trainers.estimators.thresholds import has_float64_trees
+
     if not usage.is_named:
         inputs = tuple(replace(column, length=None) for column in dataset.columns)
         dataset = replace(dataset, inputs=inputs)
@@ -202,7 +208,11 @@ def convert_estimator(
     expected_scores = _predict_split(reference, dataset, "validate")
     columns, failure_reason = _probe_columns(dataset, usage, medians), ""
     to_onnx: Callable[[], FittedModel] = partial(_export_onnx, estimator, dataset, usage, columns)
-    for convert in (to_native, to_onnx) if to_native else (to_onnx,):
+    converters = [to_native, to_onnx] if to_native else [to_onnx]
+    if any(map(has_float64_trees, find_parts(estimator))):  # rounding may cross a threshold
+        converters.append(partial(_export_onnx, estimator, dataset, usage, columns, is_exact=True))
+    # A rebuild keeps an estimator in Python, even if later releases can convert it.
+    for convert in () if reason_to_store("") else converters:
         try:
             fitted_model = convert()
             verify_conversion(fitted_model, reference, dataset, expected_scores, columns)

@@ -44,7 +44,7 @@ def _read_parent(model: CanvasModel, version: ModelVersion, package: Package) ->
         name=version.name,
         digest=package.digest,
         content=file.read_bytes(),
-        columns=manifest.columns,
+        columns=package.encoded_columns(),
         outputs=outputs,
         answer=manifest.answer,
         learned_until=version.inputs.get("learned_until") if package.is_refit else None,

@@ -538,8 +538,12 @@ def _format_details(data: ModelDetails) -> str:
     return "\n".join([format_yaml(fields), "", *align_columns(_metric_cells(data["metrics"]))])
 
 
-def _format_output_type(kind: str, names: Sequence[str] = (), width: int = 0) -> str:
+def _format_output_type(
+    kind: str, names: Sequence[str] = (), width: int = 0, kinds: Sequence[str] = ()
+) -> str:
     """Formats a model's output type and its first few output names."""
+    if kinds:
+        names = [f"{name}: {each}" for name, each in zip(names, kinds, strict=True)]
     overflow_suffix = (
         f" and {len(names) - _MAX_OUTPUT_NAMES:,} more" if len(names) > _MAX_OUTPUT_NAMES else ""
     )

@@ -1,1 +1,1 @@
-"""Compares the training and serving of a user's network with PyTorch, Lightning and ONNX Runtime."""
+"""Compares training and serving a user's network with PyTorch, Lightning and ONNX Runtime."""

@@ -76,14 +76,14 @@ def _export_example(folder: Path) -> list[dict[str, Any]]:
         | {**plan, "arr_delay": plan["dep_delay"] - 30 + rng.normal(size=_ROWS)}
     )
     project = shutil.copytree(Path(network.__file__).parents[2], folder / "eta")
-    with tondo.open(folder / "home") as store:
-        store.apply(project)
-        for source in ("arrivals", "trips"):
-            store.ingest(source, rows)
-        store.train("eta.deep", local=True, rounds=1)
-        for view in ("plane", "airport"):
-            store.materialize(view)
-        store.export_model("eta.deep:1", folder / "model.tondo", features="all")
+    store = tondo.open(folder / "home")
+    store.apply(project)
+    for source in ("arrivals", "trips"):
+        store.ingest(source, rows)
+    store.train("eta.deep", local=True, rounds=1)
+    for view in ("plane", "airport"):
+        store.materialize(view)
+    store.export_model("eta.deep:1", folder / "model.tondo", features="all")
     fields = (*plan, "carrier", "origin", "dest", "scheduled_hour")
     return [
         {

@@ -59,7 +59,7 @@ def _block(columns: dict[str, Any], part: int) -> Any:
     return BlockAccessor.batch_to_block({k: v[part :: 2 * _WORKERS] for k, v in columns.items()})
 
 
-class _Lit(lightning.LightningModule):  # type: ignore[misc]
+class _Lit(lightning.LightningModule):
     def __init__(self) -> None:
         super().__init__()
         self.network, self.ends = build_module(), list[float]()

@@ -322,6 +322,8 @@ def test_a_package_predicts_what_the_module_does(tmp_path, label, changes, frame
     assert ("not-exported" in {each.code for each in result.remarks}) == (framework == "python")
     assert isinstance(result.decision, Promote)
     assert str(Path(__file__).parents[2]).encode() not in result.fitted.model or framework != "onnx"
+    vocabularies = [column.categories for column in package.encoded_columns()]
+    assert vocabularies == [column.categories for column in dataset.columns]
     network = network_of(job, (package.path / "weights.safetensors").read_bytes())
     with torch.no_grad():
         expected = network(torch.tensor(dataset.test.matrix[:30])).numpy()

@@ -51,6 +51,7 @@ def trained(job: TrainingJob, start: Checkpoint, *others: Any) -> Checkpoint:
 
 
 @pytest.mark.sampled
+@pytest.mark.filterwarnings("ignore:.*`booster=dart` is deprecated")
 @pytest.mark.parametrize(
     "parameters",
     [

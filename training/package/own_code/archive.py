@@ -11,7 +11,7 @@ from zipfile import BadZipFile, ZipFile, ZipInfo
 import orjson
 
 from tondo.features.errors import DamagedData
-from tondo.training.package.own_code.main import CODE, METADATA_FILE
+from tondo.training.package.own_code.main import CODE, FILES, METADATA_FILE
 
 _REQUIRED_FIELDS = frozenset(
     {"class", "columns", "load_limit", "memory", "paths", "requirements", "time_limit"}
@@ -69,3 +69,12 @@ def read_metadata(path: Path) -> Mapping[str, Any]:
     if missing_fields := sorted(_REQUIRED_FIELDS - metadata.keys()):
         raise DamagedData(f"{path.name} is missing the metadata field {missing_fields[0]}")
     return metadata
+
+
+def read_data_file(path: Path, name: str) -> bytes:
+    """Reads one of the files that a class loads. Raises DamagedData if it is missing."""
+    try:
+        with ZipFile(path) as archive:
+            return archive.read(f"{FILES}/{name}")
+    except (BadZipFile, KeyError, OSError) as error:
+        raise DamagedData(f"{path.name} cannot be read: {error}") from error

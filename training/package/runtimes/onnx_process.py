@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from socket import socket
 from time import process_time_ns
-from typing import IO, Any
+from typing import Any
 
 import numpy as np
 import orjson
@@ -96,7 +96,7 @@ def _message(header: Mapping[str, Any], content: bytes = b"") -> bytes:
     return MESSAGE_SIZES.pack(len(text), len(content)) + text + content
 
 
-def _serve(stream: IO[bytes], path: Path) -> None:
+def _serve(stream: Any, path: Path) -> None:
     settings, _ = receive(stream) or sys.exit()
     try:
         session = OnnxSession(path, settings["is_single"], settings["device"], keeps_memory=False)
@@ -107,7 +107,7 @@ def _serve(stream: IO[bytes], path: Path) -> None:
         send(stream, {"error": summarize_error(error)})
         return
 
-    def score(row: Matrix) -> Floats:
+    def score(row: Any) -> Floats:
         with row_time_limit(settings["seconds"]):
             scores = np.atleast_1d(session.predict(row))
         if len(scores) != len(row):
@@ -120,6 +120,7 @@ def _serve(stream: IO[bytes], path: Path) -> None:
         while message := receive(stream):
             header, content = message
             matrix = np.frombuffer(content).reshape(header["shape"])
+            reply: dict[str, Any]
             try:
                 scores = np.concatenate([*map(score, np.array_split(matrix, len(matrix) or 1))])
                 reply, content = {"shape": scores.shape}, scores.tobytes()

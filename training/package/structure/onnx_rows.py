@@ -164,7 +164,7 @@ class _RowFlow:
             return
         value, inputs = self._shapes.values[output], [*map(self._shapes.values.get, node.input)]
         if operator == "Equal":  # with -1, which stands for a dimension that is kept
-            left, right = np.broadcast_arrays(*inputs)
+            left, right = np.broadcast_arrays(*map(self._shapes.values.__getitem__, node.input))
             is_fixed = (left == right) & (len(positions) == 2) | (np.minimum(left, right) <= 0)
             _require((is_fixed | ~(_counts_rows(left) | _counts_rows(right))).all())
             return

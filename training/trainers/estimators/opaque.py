@@ -63,6 +63,8 @@ def conversion_blocker(estimator: Any, text_steps: Mapping[str, tuple[Any, int]]
     if (code := next(find_custom_code(estimator), None)) is not None:
         name = getattr(code, "__name__", type(code).__name__)
         return f"it runs custom code ({name}), which cannot be converted"
+    if any(type(part).__module__.startswith("sklearn.neighbors") for part in find_parts(estimator)):
+        return "it picks neighbors, which rounding could change"
     for name, (transformer, column_count) in text_steps.items():
         if not _is_lookup(transformer, column_count):
             return f"{name} does more with texts than encode each one"

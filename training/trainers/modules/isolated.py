@@ -25,7 +25,7 @@ from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import compile_encoder
 from tondo.training.package.manifest import parse_column, serialize_column
 from tondo.training.package.own_code.values import unexpanded_columns
-from tondo.training.package.package import WEIGHTS_FILE
+from tondo.training.package.package import NETWORK_FILE, WEIGHTS_FILE
 from tondo.training.trainers.modules.network import OwnNetwork
 from tondo.training.trainers.modules.spec import Input
 from tondo.training.trainers.networks import predict_scores
@@ -33,7 +33,6 @@ from tondo.training.trainers.own_code import DEFAULT_LIMITS, locate_code, pack_c
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.settings import resolve_module_settings
 
-_SPEC_FILE = "network.json"
 _BATCH_ROWS = 256
 
 
@@ -70,8 +69,8 @@ def pack_network(
     }
     inputs = unexpanded_columns(dataset.plan, dataset.columns, is_declared=True)
     with TemporaryDirectory() as folder:
-        files = {name: Path(folder, name) for name in (_SPEC_FILE, WEIGHTS_FILE)}
-        files[_SPEC_FILE].write_bytes(orjson.dumps(description))
+        files = {name: Path(folder, name) for name in (NETWORK_FILE, WEIGHTS_FILE)}
+        files[NETWORK_FILE].write_bytes(orjson.dumps(description))
         files[WEIGHTS_FILE].write_bytes(weights)
         return pack_code(spec, replace(dataset, inputs=inputs), code_files, files)
 
@@ -81,7 +80,7 @@ class IsolatedNetwork:
 
     def load(self, folder: Path) -> None:
         """Builds the module, and loads its weights."""
-        description = orjson.loads((folder / _SPEC_FILE).read_bytes())
+        description = orjson.loads((folder / NETWORK_FILE).read_bytes())
         columns = [parse_column(*each) for each in description["columns"]]
         file, name = description["module"]
         self._network = OwnNetwork(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -11,7 +11,6 @@ from tondo.training.package.columns import MatrixColumn
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel
-    from tondo.training.dataset import Dataset
 
 LENGTH_SUFFIX = ".length"
 """Ends the name of the column that holds a list's number of items."""
@@ -54,11 +53,11 @@ class NetworkSpec:
     inputs: dict[str, Input]
 
 
-def network_spec(model: CanvasModel, dataset: Dataset) -> NetworkSpec | None:
+def network_spec(model: CanvasModel, columns: Sequence[MatrixColumn]) -> NetworkSpec | None:
     """Describes a model's own network, if it has one."""
     if model.module is None:
         return None
-    return NetworkSpec(model.module, model.loss, {c.name: Input.of(c) for c in dataset.columns})
+    return NetworkSpec(model.module, model.loss, {c.name: Input.of(c) for c in columns})
 
 
 class Inputs(dict[str, Input]):

@@ -80,7 +80,9 @@ def _stored_columns(aggregation: Aggregation) -> list[str]:
     has_values = kind.returns_values or kind.counts_values or aggregation.event_count is not None
     # Checkpoints keep what previous() reads.
     previous_columns = [name for node in previous_nodes(aggregation) for name in node.names()]
-    return _input_columns(aggregation, with_values=has_values) + previous_columns
+    # An event of last_events is stored whole, even if the view returns only one of its columns.
+    siblings = [name for each in aggregation.siblings for name in each.names()]
+    return _input_columns(aggregation, with_values=has_values) + previous_columns + siblings
 
 
 def _returned_columns(aggregation: Aggregation) -> list[str]:

@@ -56,6 +56,6 @@ def _has_key(scope: ErasureScope, family: str, package: Package) -> bool:
         return True
     return any(
         subject.is_in({name.replace(":", "__"): strings for name in column.expr.names()})
-        for column in package.manifest.columns
+        for column in package.encoded_columns()
         for strings in (column.categories, gathered_keys(column.expr))
     )

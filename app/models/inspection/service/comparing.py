@@ -98,7 +98,7 @@ def _check_comparable(first: Holdout, other: Holdout, training_sets: Path) -> No
     )
     reason = "" if old == new else describe_label_change(old, new, training_sets)
     if first.answer != other.answer and not first.answer.kind == other.answer.kind == "classes":
-        outputs = (" ".join([each.answer.kind, *each.answer.names]) for each in (first, other))
+        outputs = (each.answer.describe() for each in (first, other))
         reason = reason or f"their outputs differ ({' versus '.join(outputs)})"
     if first.answer.kind == "ranking" and first.group != other.group:
         groups = ", ".join(" and ".join(each.group) for each in (first, other))

@@ -84,7 +84,7 @@ class Holdout:
         """The primary metric, or the default one if only the project's code can compute that."""
         name = self.version.primary_metric
         is_custom = name in self.version.inputs.get("better", {})
-        return OUTPUT_KINDS[self.answer.kind].metrics[0] if is_custom else name
+        return OUTPUT_KINDS[self.answer.metric_kind].metrics[0] if is_custom else name
 
     @cached_property
     def outcomes(self) -> Outcomes:

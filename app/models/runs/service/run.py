@@ -50,7 +50,7 @@ from tondo.app.models.runs.service.project_edits import ProjectEdits, find_proje
 from tondo.app.models.runs.service.request import RunRequest
 from tondo.app.models.runs.service.rows import RowSource
 from tondo.app.models.runs.service.run_rights import check_parent_rights, check_run_rights
-from tondo.app.models.runs.service.run_sharing import run_exchange
+from tondo.app.models.runs.service.run_sharing import run_exchange, share_project
 from tondo.app.models.runs.service.runs import record_run
 from tondo.app.models.runs.service.trainers import (
     check_local_gpu,
@@ -348,6 +348,7 @@ class Run:
                 self.cluster,
                 self._exchange,
                 self._executor,
+                partial(share_project, model_file=self.file, home=self.platform.home.root),
             )
         # Without the parent, or each promotion would make the same rows look new to a schedule.
         digest = run_result.inputs_digest(model, new_inputs)

@@ -81,7 +81,7 @@ def tune_model(
     cluster: Cluster | None,
     exchange: str,
     execute: RunExecutor,
-    share_code: Callable[[FileShare], SharedProject] | None = None,
+    share_code: Callable[[FileShare], SharedProject],
 ) -> CanvasModel:
     """Runs the search and returns the model with the best hyperparameters.
 
@@ -115,16 +115,15 @@ def tune_model(
 
 
 def share_steps(
-    share_code: Callable[[FileShare], SharedProject] | None, share: FileShare, job: StepsJob
+    share_code: Callable[[FileShare], SharedProject], share: FileShare, job: StepsJob
 ) -> SharedSteps:
     """Makes the code and rows of a search's steps available to other nodes."""
     model = job.model
-    assert share_code or not has_custom_steps(model)
     return _SharedSteps(
         without_steps(model),
         job.run_id,
         share_frame(share, job.frame),
-        share_code(share) if share_code and has_custom_steps(model) else None,
+        share_code(share) if has_custom_steps(model) else None,
         None if share.url else job.caching,  # the cache is on the head's disk
     )
 

@@ -93,7 +93,7 @@ def _has_references(resource: Resource) -> bool:
 
 def _family_metrics(family: Resource) -> Sequence[str]:
     """Returns a family's standard metrics. Only multi-output specs state their output kind."""
-    if family.spec.get("answer") in OUTPUT_KINDS:
+    if family.spec.get("answer") in OUTPUT_KINDS.keys() - {"values"}:  # whose first may differ
         return OUTPUT_KINDS[family.spec["answer"]].metrics
     if is_ranking_metric(family.spec.get("metric", "")):
         return (*OUTPUT_KINDS["ranking"].metrics, *OUTPUT_KINDS["retrieval"].metrics)

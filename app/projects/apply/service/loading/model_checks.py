@@ -93,7 +93,7 @@ def _option_problems(model: CanvasModel) -> Iterator[Finding]:
     default_levels = model.__dataclass_fields__["quantiles"].default
     if kind != "quantiles" and tuple(model.quantiles) != default_levels:
         yield Finding("ignored-option", 'quantiles= has no effect without answer="quantiles".')
-    if kind != "probability" and gates.max_calibration_error is not None:
+    if "probability" not in (kind, *model.output_kinds) and gates.max_calibration_error is not None:
         yield Finding(
             "ignored-option",
             f"max_calibration_error= requires probabilities, but the model predicts {kind}.",
