@@ -10,7 +10,6 @@ class ModelAnswer(TypedDict):
     names: NotRequired[list[str]]
     width: NotRequired[int]
     kinds: NotRequired[list[str]]  # of each output, if one is a probability
-    kinds: NotRequired[list[str]]  # of each name, if they differ
 
 
 class ModelRefit(TypedDict):
