@@ -376,7 +376,8 @@ class CanvasModel:
         for metric in (self.metric, *self.metrics):
             if metric not in names if isinstance(metric, str) else not self._scores_rows:
                 raise DefinitionError(
-                    f"{self.family}: metric {str(metric)!r} is not supported for {self.objective}",
+                    f"{self.family}: metric {str(metric)!r} is not supported for "
+                    f"answer={self.answer or self.answer_kind!r}",
                     f"Choose one of {', '.join(names)}. A copy of a model keeps its metric=.",
                 )
         by_name: dict[str, Metric] = {}

@@ -34,7 +34,8 @@ def _install(requirements: Sequence[str]) -> Path | None:
     from tondo.features.system.requirements import install_requirements
     from tondo.features.user_code.capture.resources import check_requirements
 
-    return install_requirements(check_requirements(list(requirements)), "model", inherits_path=True)
+    pins = check_requirements(list(requirements))
+    return install_requirements(pins, "model", inherits_path=True, shares_installed=True)
 
 
 def pinned_versions(requirements: Sequence[str]) -> dict[str, str]:

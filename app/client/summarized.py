@@ -101,6 +101,10 @@ class SummarizedRun(SummarizedResult):
         """Returns the model in its library's form; with ``held_out``, as it was before a refit."""
         return self._store().fitted_model(self, held_out=held_out)
 
+    def curves(self) -> pd.DataFrame:
+        """Returns what the trainer and the steps logged, with a row for each round or epoch."""
+        return self._store().curves(self)
+
     @boundary
     def trials(self) -> pd.DataFrame:
         """Returns a search's trials, best first, with their validation metric and parameters."""

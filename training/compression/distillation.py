@@ -51,6 +51,7 @@ def build_student(
     return replace(
         without_train_resources(model),
         framework="xgboost",
+        start_from="",
         answer=model.answer_kind,
         parameters={**_STUDENT_PARAMETERS, **lineage},
         rounds=_MAX_ROUNDS,

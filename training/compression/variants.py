@@ -141,7 +141,7 @@ def _prune(
     safe_count, unsafe_count = 0, len(names)
     while unsafe_count - safe_count > 1:
         count = (safe_count + unsafe_count) // 2
-        candidate = replace(model, without=(*model.without, *names[:count]))
+        candidate = replace(model, without=(*model.without, *names[:count]), start_from="")
         variant = _build_variant(context, candidate, f"without {count} columns")
         if (
             metric_improvement(

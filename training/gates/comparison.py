@@ -20,6 +20,7 @@ from tondo.training import steps
 from tondo.training.candidates.run_candidates import rival_outcomes
 from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.checks.target_remarks import CHAMPION_TOLERANCE, weak_target_remarks
+from tondo.training.dataset import MIN_UNSEEN_ROWS as MIN_UNSEEN_ROWS
 from tondo.training.dataset import Dataset, Split, TrainingFrame, label_values
 from tondo.training.definition.metrics import AnyMetric, is_higher_better
 from tondo.training.gates.learned_rows import SeenRows
@@ -44,8 +45,6 @@ from tondo.training.steps import RunContext
 
 FeatureJoiner = Callable[[ServicePlan, pa.Table], pa.Table]
 """A function that joins a plan's features to spine rows, preserving row order."""
-MIN_UNSEEN_ROWS = 30
-"""The minimum number of test rows unseen by the champion for a meaningful comparison."""
 _AUC_NOISE = 0.1
 
 

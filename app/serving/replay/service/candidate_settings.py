@@ -9,6 +9,7 @@ from typing import Any
 from tondo.app.serving.replay.service.model_summary import ModelChange
 from tondo.features.durations import duration
 from tondo.training.canvas import CanvasModel
+from tondo.training.definition.recorded_settings import recorded_settings, with_recorded_settings
 from tondo.training.gallery import ModelVersion
 from tondo.training.gates.import_leakage import IMPORTED_KEY
 from tondo.training.splits import SPLIT_END_SETTINGS
@@ -45,8 +46,10 @@ def choose_settings(
         model = model.with_settings({n: recorded[n] for n in SPLIT_END_SETTINGS if n in recorded})
         note = f"It has the periods of {version.name}.{_describe_differences(model, version)}"
     else:
-        model = model.with_settings({"refit": False, **recorded})
+        model = with_recorded_settings(model, recorded)
         note = f"It has the settings and periods of {version.name}."
+    if version.started_from:
+        note += f" It is trained from scratch, while that continued {version.started_from}."
     if "refit" in version.inputs:  # a refit has no period that would keep newer rows out
         return CandidateSettings(model, note, version.inputs.get("learned_until"), version)
     if model.refits_all:
@@ -56,11 +59,13 @@ def choose_settings(
 
 def _describe_differences(model: CanvasModel, version: ModelVersion) -> str:
     """Lists the differing settings, which include those that came from --set or tuning."""
-    old, new = version.lineage.parameters, model.settings()
+    old = version.lineage.parameters
+    new = {n: v for n, v in model.settings().items() if n in old or n in recorded_settings(model)}
     differences = [
         f"{name} {_format_setting(name, old)} → {_format_setting(name, new)}"
         for name in {**old, **new}
-        if name not in SPLIT_END_SETTINGS and str(old.get(name)) != str(new.get(name))
+        if name not in (*SPLIT_END_SETTINGS, "start_from")
+        and str(old.get(name)) != str(new.get(name))
     ]
     return f" Its settings are those of its file: {', '.join(differences)}." if differences else ""
 

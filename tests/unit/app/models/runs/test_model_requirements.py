@@ -6,6 +6,7 @@ import pickle
 import subprocess
 import sys
 from dataclasses import replace
+from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
@@ -90,6 +91,23 @@ def test_a_worker_has_the_packages_before_it_unpickles_the_jobs_code(tmp_path):
     code = "import pickle, sys; print(pickle.load(sys.stdin.buffer).metric.function())"
     output = subprocess.check_output([sys.executable, "-c", code], input=pickle.dumps(job))
     assert output.strip() == b"1"
+
+
+@pytest.mark.parametrize("installer", ["uv", "pip"])
+def test_only_the_dependencies_that_the_platform_lacks_are_installed(
+    tmp_path, monkeypatch, installer
+):
+    if installer == "pip":
+        monkeypatch.setattr("shutil.which", lambda *_, **__: None)
+    needs = "Requires-Dist: numpy\nRequires-Dist: fare-rules<2\n"
+    with ZipFile(tmp_path / "fares-1-py3-none-any.whl", "w") as wheel:
+        metadata = f"Metadata-Version: 2.1\nName: fares\nVersion: 1\n{needs}"
+        wheel.writestr("fares-1.dist-info/METADATA", metadata)
+        wheel.writestr("fares-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n")
+        wheel.writestr("fares-1.dist-info/RECORD", "")
+    activate_requirements(["fares==1"])
+    installed = {each.stem for each in Path(sys.path[0]).glob("*.dist-info")}
+    assert installed == {"fares-1", "fare_rules-1.0"}
 
 
 def test_another_version_is_refused_only_once_it_is_imported():

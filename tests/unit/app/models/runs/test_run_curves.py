@@ -61,7 +61,7 @@ def test_curves_survive_another_process_the_cache_and_a_failure(tmp_path, option
     first, second = lab.train(), lab.train()
     assert {"prepare", "train"} <= {*second["cached"]}
     assert first["curves"] == second["curves"]
-    frame = lab.store.curves(second)
+    frame = second.curves()
     assert (frame["rows"].dropna().to_dict(), [*frame.index]) == ({0: 7}, [0, 1, 2])
     assert frame["loss"].dropna().to_dict() == {1: 1.0, 2: 0.5}
     assert frame["step"].isna().all()

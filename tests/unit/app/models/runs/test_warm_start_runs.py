@@ -141,6 +141,17 @@ def test_a_parent_in_another_project_is_refused(tmp_path):
         check_parent_rights(lab.platform, replace(request, reader_of=("q",)), version)
 
 
+def test_variants_of_a_warm_start_are_trained_from_scratch(tmp_path):
+    lab = Lab(tmp_path, views="r, more", rounds=20)
+    lab.train(validate_until="2026-02-25T00:00:00Z")
+    run = lab.train(start_from=1)
+    result = lab.store.compress("p.m:2", max_loss=0.5, register=True)
+    variant = lab.store.run(result["registered"]["run"])
+    assert (len(result["variants"]), times(variant)) == (3, times(run))
+    assert "start_from" not in variant["parameters"]
+    assert lab.store.rebuild("p.m:3")["digest"] == result["registered"]["digest"]
+
+
 def test_a_backtest_trains_from_scratch(tmp_path):
     lab = Lab(tmp_path, split="RollingSplit(f.days(20), f.days(5), f.days(5))", options=CHAMPION)
     lab.train(promote=True)
