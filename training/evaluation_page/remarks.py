@@ -26,6 +26,7 @@ from tondo.training.package.columns import MatrixColumn, compute_column, output_
 from tondo.training.package.contributions import column_slices, feature_names
 from tondo.training.package.own_code.main import NUMBER
 from tondo.training.package.own_code.values import column_kinds, drift_encoder
+from tondo.training.trainers.modules.spec import LENGTH_SUFFIX
 
 _SAMPLE_ROWS = 5_000
 _MIN_TEST_ROWS = 200
@@ -85,6 +86,8 @@ def _feature_warnings(dataset: Dataset, package: Package, offset: str) -> Iterat
         feature_names(package), column_slices(package), columns, strict=True
     ):
         is_raw = package.has_own_code and kinds[column.name] != NUMBER
+        if column.name.endswith(LENGTH_SUFFIX):
+            continue  # Tondo added it, and a list that is always full is no mistake
         if is_raw and column.categories is None:
             continue  # lists and free text have no numeric values to check
         if is_raw:  # a class tells apart the strings that are in no category

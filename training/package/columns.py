@@ -490,8 +490,11 @@ def _value_encoder(column: MatrixColumn, error_class: type[FeatureError]) -> Cal
         return load_tokenizer(column.tokenizer, column.length or 0)
     if column.binary:
         return partial(_decode_binary, column, error_class)
-    encode = category_encoder(_codebook(column))
-    return encode if column.length is None else lambda items: items and [*map(encode, items)]
+    codes = _codebook(column)
+    if column.length is None:
+        return category_encoder(codes)
+    look_up, unknown = {**codes, None: None}.get, itertools.repeat(UNKNOWN_CATEGORY)
+    return lambda items: items and [*map(look_up, items, unknown)]
 
 
 def _decode_binary(
@@ -555,15 +558,17 @@ def _with_flat_lists(
     error_classes: Sequence[type[FeatureError]],
     to_matrix: PrepareRows,
 ) -> PrepareRows:
+    # From the last to the first, so that expanding one does not move the others.
+    lists = [(i, each.length) for i, each in enumerate(columns) if each.length is not None][::-1]
+
     def flatten_row(row: Sequence[Any]) -> list[object]:
-        inputs = []
-        for column, error, value in zip(columns, error_classes, row, strict=True):
-            if column.length is None:
-                inputs.append(value)
-                continue
-            items = value or ()
-            _check_length(column, len(items), error)
-            inputs += (*items, *[None] * (column.length - len(items)))
+        inputs = list(row)
+        for index, length in lists:
+            items = row[index] or ()
+            if len(items) != length:
+                _check_length(columns[index], len(items), error_classes[index])
+                items = (*items, *[None] * (length - len(items)))
+            inputs[index : index + 1] = items
         return inputs
 
     return lambda rows: to_matrix([flatten_row(row) for row in rows])

@@ -73,7 +73,7 @@ def _export_example(folder: Path) -> list[dict[str, Any]]:
         {name: [f"k{n}" for n in rng.integers(0, _KEYS, _ROWS)] for name in keys}
         | {"flight_id": [*map(str, range(_ROWS))], "scheduled_hour": rng.integers(0, 24, _ROWS)}
         | dict.fromkeys(("departed_at", "settled_at", "landed_at", "reported_at"), times)
-        | {**plan, "arr_delay": plan["dep_delay"] - 30 + rng.normal(size=_ROWS)}
+        | {**plan, "arr_delay": plan["dep_delay"] - 30 + rng.normal(0, 30, _ROWS)}
     )
     project = shutil.copytree(Path(network.__file__).parents[2], folder / "eta")
     store = tondo.open(folder / "home")
