@@ -34,7 +34,7 @@ MODEL = flights_model(family="shop.fraud", service="fraud", spine=SPINE, rounds=
 def payments() -> pa.Table:
     """One payment a minute; a card that paid much goes on to do so, more or less."""
     random, number = np.random.default_rng(4), np.arange(2_000)
-    amounts = 10 + 4 * np.sin(number / 90) + random.normal(0, 4, 2_000)
+    amounts = 10 + 8 * np.sin(number / 40) + random.normal(0, 4, 2_000)
     paid_at, ids = times(START + MINUTE * number), [f"r{i}" for i in number]
     return pa.table({"card": ["c"] * 2_000, "amount": amounts, "paid_at": paid_at, "answer": ids})
 

@@ -15,6 +15,7 @@ from tondo.app.monitoring.quality.service.outcomes import (
     join_outcomes,
     load_live_model,
 )
+from tondo.app.operations.declaring import local_identity
 from tondo.app.serving.deployments.service.examples import build_example_request
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.training.package import load_package
@@ -159,7 +160,7 @@ def test_the_example_request_is_accepted(shop):
     platform = shop.store._transport.platform
     with platform.gallery() as gallery:
         version = gallery.get("p.m", 1)
-    request = build_example_request(platform, shop.store._identity, version, "")
+    request = build_example_request(platform, local_identity(platform.project), version, "")
     assert shop.model.predict_raw(request)["degradation"]["level"] == 0
 
 

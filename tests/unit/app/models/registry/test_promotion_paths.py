@@ -15,6 +15,7 @@ import pytest
 from tests.support.app.promotion_lab import FAMILY, Files, Lab, deployment, orders, resource
 from tests.support.training.trained import tried_here
 from tondo.app.errors import Conflict, NotFound
+from tondo.features.findings import FindingError
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("no_plots")]
 
@@ -71,13 +72,13 @@ class Simulation:
         self.minimums.append(minimum(self.applied))
 
     def train(self):
-        result = self.lab.train(
-            promote=self.random.random() < 0.4, rounds=self.random.choice(ROUNDS)
-        )
-        # A run reads the applied features, even if the files have others.
-        self.made_by[result["version"]] = Files(
-            label=self.lab.files.label, views=self.applied.views
-        )
+        options = {"promote": self.random.random() < 0.4, "rounds": self.random.choice(ROUNDS)}
+        if self.lab.files.views != self.applied.views:
+            with pytest.raises(FindingError, match="unapplied-features"):
+                self.lab.train(**options)
+            return
+        version = self.lab.train(**options)["version"]
+        self.made_by[version] = Files(label=self.lab.files.label, views=self.applied.views)
 
     def import_file(self):
         file, key = self.random.choice(sorted(self.exports.items()))
