@@ -564,10 +564,13 @@ class CanvasModel:
 
     @property
     def report_interval(self) -> int:
-        """The rounds between checkpoints. An epoch of a user's network is too costly to lose."""
-        if self.report_every is None:
-            return 1 if self.module else _ROUNDS_PER_REPORT
-        return int(self.report_every)
+        """The rounds between checkpoints."""
+        return self.default_report_interval if self.report_every is None else int(self.report_every)
+
+    @property
+    def default_report_interval(self) -> int:
+        """The default of ``report_every``. An epoch of a user's network is too costly to lose."""
+        return 1 if self.module else _ROUNDS_PER_REPORT
 
     @property
     def row_keys(self) -> tuple[str, ...]:

@@ -52,8 +52,10 @@ class BatchStream:
     _precomputed: torch.Tensor | None = None
 
     def epoch(self, seed: int) -> Iterator[Batch]:
-        """Yields this worker's share of every batch."""
-        batches = self._shuffle(torch.Generator().manual_seed(seed))
+        """Seeds PyTorch, and yields this worker's share of every batch."""
+        batches = self._shuffle(torch.manual_seed(seed))
+        if rank := rank_and_size()[0]:  # the order is the same for all, but dropout must not be
+            torch.manual_seed(int(torch.randint(2**62, (rank,))[-1]))
         per_window = max(1, WINDOW_VALUES // (self.size * self.inputs[0].numel()))
         for window in batched(batches, per_window, strict=False):
             shards, shares = zip(*map(self._shard, window), strict=True)

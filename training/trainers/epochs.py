@@ -76,10 +76,9 @@ class TrainingLoop:
         state, checkpoint = TrainingState(job.metric, objective.network, optimization), start
         state.restore(start)
         while not should_stop(state.progress(), job):
-            # Each epoch has its own seeds, so that a resumed run draws the same numbers.
-            epoch, (rank, workers) = len(state.steps), rank_and_size()
+            # Each epoch has its own seed, so that a resumed run draws the same numbers.
+            epoch, workers = len(state.steps), rank_and_size()[1]
             seed = (job.seed * _MAX_EPOCHS + epoch) % 2**64
-            torch.manual_seed(int(np.random.SeedSequence([seed, rank]).generate_state(1)[0]))
             loss = self._train_epoch(parallel.train(), optimization, stream.epoch(seed), workers)
             # Statistics such as BatchNorm's differ by worker, and a checkpoint has only rank 0's.
             copy_from_first_worker(*objective.buffers())

@@ -14,7 +14,7 @@ import numpy as np
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.views import Definition
 from tondo.features.durations import as_duration
-from tondo.training.canvas import STEPS, CanvasModel
+from tondo.training.canvas import CODE_FIELDS, CanvasModel
 from tondo.training.definition.metrics import Metric
 
 
@@ -52,7 +52,7 @@ def _encode(value: Any) -> Any:
 
 def changed_field(a: Any, b: Any) -> str:
     """Returns the first field that differs, or ""."""
-    ignored = ("services", *STEPS) if isinstance(a, CanvasModel) else ()
+    ignored = ("services", *CODE_FIELDS) if isinstance(a, CanvasModel) else ()
     if isinstance(a, CanvasModel) and a.custom_metrics:  # their functions are copies
         a, b = (replace(each, **each.map_metrics(Metric.without_code)) for each in (a, b))
     names = (each.name for each in fields(a) if each.compare and each.name not in ignored)

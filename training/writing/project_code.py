@@ -17,7 +17,7 @@ from tondo.features.system.project_folders import DEFINITIONS_FILE, MODEL_FILE
 from tondo.features.user_code.specs import PYTHON_OP
 from tondo.features.values.frozen import structural_key
 from tondo.features.values.naming import short_name
-from tondo.training.canvas import STEPS, CanvasModel
+from tondo.training.canvas import CODE_FIELDS, CanvasModel
 from tondo.training.definition.metrics import Metric
 from tondo.training.writing.comparison import changed_field, describe, is_equal, kind_name
 from tondo.training.writing.functions import FunctionWriter
@@ -162,7 +162,9 @@ class ProjectCode:
         changes: dict[str, Any] = {"services": (), **statement.arguments}
         if model.metric == model.default_metric:
             changes["metric"] = ""
-        steps = {step: function for step in STEPS if (function := getattr(model, step))}
+        if model.report_every == model.default_report_interval:
+            changes["report_every"] = None
+        steps = {step: function for step in CODE_FIELDS if (function := getattr(model, step))}
         metrics = {f"{metric}_metric": metric.function for metric in model.custom_metrics}
         writer = SyntaxWriter(module, refer)
         if steps or metrics:

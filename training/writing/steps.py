@@ -31,7 +31,7 @@ class StepCode(NamedTuple):
 
 
 def write_steps(steps: Mapping[str, Callable[..., Any]]) -> StepCode:
-    """Captures functions by step or ``NAME_metric``. Raises DefinitionError without source."""
+    """Captures functions by field or ``NAME_metric``. Raises DefinitionError without source."""
     writer, names, text = _StepWriter(allows_tondo=True), {}, ""
     for step, function in steps.items():
         try:
@@ -42,7 +42,9 @@ def write_steps(steps: Mapping[str, Callable[..., Any]]) -> StepCode:
                 raise DefinitionError(f"its code and constants exceed {limit}", LOAD_HINT)
         except DefinitionError as error:
             hint = _VALUE_HINT if "files=" in error.hint else error.hint  # steps lack that option
-            subject = f"step {step}" if step in STEPS else f"metric {step.removesuffix('_metric')}"
+            subject = f"step {step}" if step in STEPS else step
+            if step.endswith("_metric"):
+                subject = f"metric {step.removesuffix('_metric')}"
             raise DefinitionError(f"{subject}: {error.what}", hint) from None
     future, *body = (new for each in ast.parse(text).body for new in _lambda_as_def(each))
     files = {name: code.encode() for name, code in writer.imports.project_modules.items()}

@@ -42,7 +42,7 @@ class InspectionMethods(ModelMethods):
         return frame.astype(dict.fromkeys(("permutation", "shap", "gain"), float))
 
     def segments(self, run: VersionLike) -> pd.DataFrame:
-        """Returns the metrics of all test rows, and of each of the model's segments."""
+        """Returns the metrics of all test rows, of each segment, and of each of several labels."""
         evaluation = self._evaluation(self._version_of(run))
         return to_frame(
             {

@@ -143,9 +143,10 @@ class TwoHeads(Eta):
         return {"late": late, "minutes": x.unscale(minutes, "minutes")}
 
 
-class Branching(Eta):
+class Branching(TwoHeads):
     """Branches on its data, which the exporter cannot follow."""
 
     def forward(self, x: Any) -> Any:
         extra = [5.0 if km > 1 else 0.0 for km in x["km"].tolist()]
-        return super().forward(x) + torch.tensor(extra)[:, None]
+        outputs = super().forward(x)
+        return outputs | {"minutes": outputs["minutes"] + torch.tensor(extra)}

@@ -302,7 +302,7 @@ class Convolution(nn.Module):
     ("label", "changes", "framework"),
     [
         ("both", BOTH, "onnx"),
-        ("minutes", {"module": Branching}, "python"),
+        ("both", BOTH | {"module": Branching}, "python"),
         (
             "minutes",
             {
@@ -319,7 +319,8 @@ def test_a_package_predicts_what_the_module_does(tmp_path, label, changes, frame
     result = trained(tmp_path, frame, model, local_trainer("torch"))
     package, (job, dataset) = result.package, job_of(tmp_path / "again", frame, model)
     assert package.manifest.framework == framework, result.remarks
-    assert ("not-exported" in {each.code for each in result.remarks}) == (framework == "python")
+    codes = {each.code for each in result.remarks} - {"label-leak", "few-test-rows"}
+    assert codes == ({"not-exported"} if framework == "python" else set())
     assert isinstance(result.decision, Promote)
     assert str(Path(__file__).parents[2]).encode() not in result.fitted.model or framework != "onnx"
     vocabularies = [column.categories for column in package.encoded_columns()]

@@ -69,7 +69,11 @@ class ModelProcess(ScoringProcess):
         self._warn_on_rounding = metadata["class"] != "estimator:Estimator"
         self._refuses_rounding: bool = metadata.get("refuses_rounding", False)
         self._warned_columns: set[str] = set()
-        environment = child_environment(install_requirements(metadata["requirements"], "model"))
+        # A network gets the packages of its training, which build on the platform's PyTorch.
+        is_shared = metadata.get("shares_installed", False)
+        environment = child_environment(
+            install_requirements(metadata["requirements"], "model", shares_installed=is_shared)
+        )
         super().__init__(
             "the model process", [main.__file__], folder, environment, metadata["memory"]
         )

@@ -64,6 +64,8 @@ def export_network(
         "not-exported",
         f"the module is served in a process of its own, which is slower, because it could not be "
         f"exported to ONNX: {reason}",
+        "To export it, avoid code whose steps depend on the values, such as pack_padded_sequence, "
+        "item() or an if on a tensor. Multiply a sequence by x.mask(NAME) instead of packing it.",
     )
     return replace(
         fitted,

@@ -21,7 +21,6 @@ from safetensors.torch import load_file
 from tondo.features.errors import BadInput
 from tondo.training.dataset import Dataset
 from tondo.training.package.answer import parse_answer
-from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import compile_encoder
 from tondo.training.package.manifest import parse_column, serialize_column
 from tondo.training.package.own_code.values import unexpanded_columns
@@ -65,6 +64,7 @@ def pack_network(
         "memory": DEFAULT_LIMITS["memory"] + 3 * len(weights),
         "paths": paths,
         "requirements": list(requirements),
+        "shares_installed": True,
         "why": reason,
     }
     inputs = unexpanded_columns(dataset.plan, dataset.columns, is_declared=True)
@@ -92,10 +92,12 @@ class IsolatedNetwork:
         self._encode = compile_encoder(columns, [BadInput] * len(columns))
         torch.set_num_threads(1)
 
-    def predict(self, rows: Any) -> Floats:
+    def predict(self, rows: Any) -> Any:
         """Scores a data frame, in which a missing value is NaN."""
         values = [
             [None if isinstance(value, float) and math.isnan(value) else value for value in row]
             for row in rows.to_numpy(object).tolist()
         ]
-        return predict_scores(self._network, self._encode(values), _BATCH_ROWS)
+        scores = predict_scores(self._network, self._encode(values), _BATCH_ROWS)
+        names = self._network.answer.names
+        return dict(zip(names, scores.T, strict=True)) if scores.ndim > 1 else scores

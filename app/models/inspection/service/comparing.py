@@ -125,7 +125,8 @@ def _shared_outcomes(holdouts: Sequence[Holdout]) -> tuple[list[Outcomes], Ints]
         versions = ", ".join(each.version.name for each in holdouts)
         raise BadInput(
             f"{versions} have {format_count(count, 'test row')} in common, too few to compare them",
-            "Train them with the same spine and split.",
+            "Score them on the newer one's test rows with tondo models compare, or "
+            "store.measure_difference.",
         )
     entity = None
     if keys := first.evaluation.get("resampled"):

@@ -38,6 +38,10 @@ def describe_evaluation(platform: MetadataStores, version: ModelVersion) -> Vers
         for name, size in {"": total, **page["segments"]}.items()
     }
     for name, split, segment, value in page["metrics"]:
+        if split == "test" and segment.startswith("target=") and segment not in segments:
+            segments[segment] = SegmentMetrics(
+                segment=segment, rows=total["rows"], margin=None, metrics={}
+            )
         if split == "test" and segment in segments:
             segments[segment]["metrics"][name] = value
     return {

@@ -137,7 +137,7 @@ def test_a_step_keeps_its_estimator(cell, tmp_path):
             def fit(self, rows, y=None, sample_weight=None): return self
             def transform(self, rows): return rows ** self.n
         scaler = StandardScaler().set_output(transform="pandas")
-        pipeline = make_pipeline(scaler, Power(3), LogisticRegression(C=0.1))
+        pipeline = make_pipeline(scaler, Power(3), LogisticRegression(tol=0.1))
         result = model(train=lambda context, dataset: fit_sklearn(pipeline, dataset)), pipeline
     """)
     copy = written_model(tmp_path / "shop", model).train.__globals__["pipeline"]
@@ -148,6 +148,26 @@ def test_a_step_keeps_its_estimator(cell, tmp_path):
         project_files("", [model])
     cell("import sklearn; " + error.value.hint.partition(": ")[2].rstrip("."))
     assert project_files("", [model])
+
+
+@pytest.mark.thorough
+def test_a_network_and_its_loss_are_written_with_their_code(cell, tmp_path):
+    model = cell("""
+        from torch import nn
+        from tondo.training import Image
+        WIDTH = 3
+        class Net(nn.Module):
+            def __init__(self, inputs):
+                super().__init__()
+                self.layer = nn.Linear(inputs, WIDTH)
+        def loss(predicted, label): return 2 * abs(predicted - label)
+        result = model(module=Net, loss=loss, encodings={"photo": Image(4, 5)})
+    """)
+    copy = written_model(tmp_path / "shop", model)
+    assert copy.module is not model.module
+    assert copy.module(2).layer.weight.shape == (3, 2)
+    assert (copy.loss(1, 4), copy.encodings) == (6, model.encodings)
+    assert "report_every" not in next((tmp_path / "shop").rglob("model.py")).read_text()
 
 
 @pytest.mark.thorough
