@@ -354,9 +354,17 @@ class CanvasModel:
             )
         for name, column in (self.columns or {}).items():
             reject_functions(f"{self.family}: column {name!r}", column)
-        check_output_kinds(self)
+        has_own_code = bool(self.module or self.train)
+        check_output_kinds(self.family, self.answer, self.spine.label, has_own_code=has_own_code)
         self._set_candidates()
-        check_network_fields(self)
+        check_network_fields(
+            self.family,
+            self.module,
+            framework=self.framework,
+            kind=self.answer_kind,
+            loss=self.loss,
+            encodings=self.encodings,
+        )
         self._check_language_settings()
         self._check_output_type()
         self._check_refit_settings()

@@ -836,7 +836,7 @@ class DeclaredMethods:
     def replay(self, source: str | Source) -> ReplayedTopic:
         """Reprocesses a topic's dead letters, and ingests any that are now valid.
 
-        To replay logged requests, as ``tondo replay`` does, use ``replay_deployment``.
+        To replay the logged requests of a deployment, use ``replay_deployment``.
         """
 
     def resource(self, kind: str, name: str | Definition | CanvasModel) -> ResourceDetails:

@@ -2,67 +2,65 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping
+from typing import Any
 
 from tondo.features.errors import DefinitionError
 from tondo.training.definition.kinds import HEAD_KINDS
 
-if TYPE_CHECKING:
-    from tondo.training.canvas import CanvasModel
 
-
-def check_network_fields(model: CanvasModel) -> None:
-    """Raises DefinitionError if ``module``, ``loss`` or ``encodings`` could not take effect."""
-    family = model.family
-    if model.module is None:
-        for name in ("loss", "encodings"):
-            if getattr(model, name):
+def check_network_fields(
+    family: str, module: Callable[..., Any] | None, *, framework: str, kind: str, **options: Any
+) -> None:
+    """Raises DefinitionError if the module, or ``options`` such as its ``loss``, could not take effect."""
+    if module is None:
+        for name, value in options.items():
+            if value:
                 raise DefinitionError(
                     f"{family} has {name}=, which needs a network of your own",
                     f"Add module=, or remove {name}=.",
                 )
         return
-    if hasattr(model.module, "state_dict") and not isinstance(model.module, type):
-        name = type(model.module).__name__
+    if hasattr(module, "state_dict") and not isinstance(module, type):
+        name = type(module).__name__
         raise DefinitionError(
             f"{family}: module is a network that is already built",
             f"Pass its class, as in module={name}. Tondo calls it with the inputs' sizes.",
         )
-    if model.framework != "torch":
+    if framework != "torch":
         raise DefinitionError(
-            f"{family}: a module cannot be trained with framework={model.framework!r}",
+            f"{family}: a module cannot be trained with framework={framework!r}",
             "Remove framework=.",
         )
-    if model.answer_kind == "retrieval":
+    if kind == "retrieval":
         raise DefinitionError(
             f"{family}: only the built-in two towers can learn answer='retrieval'",
             "Remove module=, or use answer='ranking'.",
         )
-    if model.loss and hasattr(model.module, "training_step"):
+    if options["loss"] and hasattr(module, "training_step"):
         raise DefinitionError(
             f"{family}: a Lightning module computes its loss in training_step", "Remove loss=."
         )
 
 
-def check_output_kinds(model: CanvasModel) -> None:
+def check_output_kinds(family: str, answer: object, label: object, *, has_own_code: bool) -> None:
     """Raises DefinitionError unless an ``answer`` by name gives each label a supported kind."""
-    if not isinstance(model.answer, Mapping):
+    if not isinstance(answer, Mapping):
         return
-    if not isinstance(model.spine.label, Mapping) or {*model.answer} != {*model.spine.label}:
-        labels = ", ".join(f'"{name}": "COLUMN"' for name in model.answer)
+    if not isinstance(label, Mapping) or {*answer} != {*label}:
+        labels = ", ".join(f'"{name}": "COLUMN"' for name in answer)
         raise DefinitionError(
-            f"{model.family}: answer= and the spine's label= must have the same names",
+            f"{family}: answer= and the spine's label= must have the same names",
             f"Set Spine(label={{{labels}}}).",
         )
-    for name, kind in model.answer.items():
+    for name, kind in answer.items():
         if kind not in HEAD_KINDS:
             raise DefinitionError(
-                f"{model.family}: output {name!r} cannot be of the kind {kind!r}",
+                f"{family}: output {name!r} cannot be of the kind {kind!r}",
                 f"Each of several outputs is one number: choose {' or '.join(HEAD_KINDS)}.",
             )
-    if model.output_kinds and model.module is None and model.train is None:
+    if "probability" in answer.values() and not has_own_code:
         raise DefinitionError(
-            f"{model.family}: a probability among several outputs needs a network of your own",
+            f"{family}: a probability among several outputs needs a network of your own",
             "Add module=, or train one model for each label.",
         )

@@ -95,10 +95,9 @@ class Offset:
 
 def without_offset(model: bytes) -> bytes:
     """Reverses ``Offset.add_to``."""
-    import xgboost
+    from tondo.training.package.runtimes.xgboost import remove_last_tree
 
-    booster = xgboost.Booster(model_file=bytearray(model))
-    return bytes(booster[: booster.num_boosted_rounds() - 1].save_raw("ubj"))
+    return remove_last_tree(model)
 
 
 def fit_offset(name: str, dataset: Dataset) -> Offset:

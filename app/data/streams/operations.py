@@ -25,7 +25,7 @@ def replay_topic(
 ) -> ReplayedTopic:
     """Reprocesses a topic's dead letters, and ingests any that are now valid.
 
-    To replay logged requests, as ``tondo replay`` does, use ``replay_deployment``.
+    To replay the logged requests of a deployment, use ``replay_deployment``.
     """
     advance("replay", 0, 1)
     return topics.replay_dead_letters(platform, source)

@@ -87,6 +87,12 @@ def convert_booster(
     target.write_bytes(booster.save_raw("ubj"))
 
 
+def remove_last_tree(model: bytes) -> bytes:
+    """Reverses ``append_tree``."""
+    booster = xgboost.Booster(model_file=bytearray(model))
+    return bytes(booster[: booster.num_boosted_rounds() - 1].save_raw("ubj"))
+
+
 def append_tree(model: bytes, nodes: Mapping[str, Sequence[float]]) -> bytes:
     """Returns a model with one output and one more tree, whose arrays are ``nodes``."""
     data = json.loads(xgboost.Booster(model_file=bytearray(model)).save_raw("json"))
