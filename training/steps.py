@@ -58,7 +58,7 @@ from tondo.training.scoring.retrieval import (
     retrieval_items,
 )
 from tondo.training.scoring.segments import segment_rows
-from tondo.training.trainers.modules.spec import network_spec
+from tondo.training.trainers.modules.spec import NetworkSpec
 from tondo.training.trainers.named_outputs import select_output_columns
 from tondo.training.trainers.offsets import fit_offset, without_offset
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
@@ -153,7 +153,7 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
         columns=input_names(dataset.columns),
         items=item_column_indexes(model, dataset),
         offset=offset.values if offset else None,
-        network=network_spec(model, dataset.columns),
+        network=NetworkSpec.of(model.module, model.loss, dataset.columns) if model.module else None,
         start=_parent_model(context, dataset),
         requirements=Requirements(model.requirements),
     )

@@ -12,7 +12,7 @@ from tondo.training.definition.kinds import HEAD_KINDS
 def check_network_fields(
     family: str, module: Callable[..., Any] | None, *, framework: str, kind: str, **options: Any
 ) -> None:
-    """Raises DefinitionError if the module, or ``options`` such as its ``loss``, could not take effect."""
+    """Raises DefinitionError if a module or its ``options``, such as ``loss``, have no effect."""
     if module is None:
         for name, value in options.items():
             if value:

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 from tondo.features.values.naming import did_you_mean
 from tondo.training.package.columns import MatrixColumn
-
-if TYPE_CHECKING:
-    from tondo.training.canvas import CanvasModel
 
 LENGTH_SUFFIX = ".length"
 """Ends the name of the column that holds a list's number of items."""
@@ -52,12 +49,15 @@ class NetworkSpec:
     loss: Callable[..., Any] | None
     inputs: dict[str, Input]
 
-
-def network_spec(model: CanvasModel, columns: Sequence[MatrixColumn]) -> NetworkSpec | None:
-    """Describes a model's own network, if it has one."""
-    if model.module is None:
-        return None
-    return NetworkSpec(model.module, model.loss, {c.name: Input.of(c) for c in columns})
+    @classmethod
+    def of(
+        cls,
+        module: Callable[..., Any],
+        loss: Callable[..., Any] | None,
+        columns: Sequence[MatrixColumn],
+    ) -> NetworkSpec:
+        """Describes a module that reads these columns."""
+        return cls(module, loss, {column.name: Input.of(column) for column in columns})
 
 
 class Inputs(dict[str, Input]):

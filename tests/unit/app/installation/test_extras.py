@@ -142,7 +142,7 @@ def test_a_project_that_needs_a_missing_module_is_told_how_to_install_it(
 ) -> None:
     """Only modules that come with Tondo's extras; others are the project's own."""
     monkeypatch.setitem(sys.modules, "torch", None)
-    for module, hint in (("torch", "pip install 'torch"), ("no_such", "Fix the error")):
+    for module, hint in (("torch", " 'torch<"), ("no_such", "Fix the error")):
         (shop / "definitions.py").write_text(f"import {module}\n")
         with pytest.raises(DefinitionError) as caught:
             load_path(shop)

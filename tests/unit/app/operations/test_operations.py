@@ -91,6 +91,8 @@ CALLS: dict[str, tuple[Any, ...]] = {
 OTHERS = {
     "await_training",
     "backtest",
+    "compare_curves",
+    "curves",
     "dataset",
     "deploy",
     "write_project",

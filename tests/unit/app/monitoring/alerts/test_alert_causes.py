@@ -169,7 +169,7 @@ def test_a_validation_timeout_is_retried_with_backoff(steady: AlertBench) -> Non
 def test_only_a_timeout_of_the_child_is_temporary(monkeypatch: Any, kind: type[Exception]) -> None:
     """A crash or an error says something about the package, so it is final, whatever its words."""
 
-    def run_in_subprocess(*arguments: Any, timeout: float) -> bytes:
+    def run_in_subprocess(*arguments: Any, **limits: Any) -> bytes:
         raise kind("it did not finish within 120 s")
 
     monkeypatch.setattr("tondo.training.package.validation.run_in_subprocess", run_in_subprocess)
