@@ -493,7 +493,8 @@ def _value_encoder(column: MatrixColumn, error_class: type[FeatureError]) -> Cal
     codes = _codebook(column)
     if column.length is None:
         return category_encoder(codes)
-    look_up, unknown = {**codes, None: None}.get, itertools.repeat(UNKNOWN_CATEGORY)
+    item_codes: dict[Any, Any] = {None: None} | codes
+    look_up, unknown = item_codes.get, itertools.repeat(UNKNOWN_CATEGORY)
     return lambda items: items and [*map(look_up, items, unknown)]
 
 
