@@ -204,8 +204,8 @@ def test_large_batches_are_scored_in_parts(tmp_path: Path) -> None:
 
 def test_without_the_onnx_library_rows_are_still_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(onnx_runtime, "is_module_missing", lambda _: True)
-    assert onnx_runtime._plan_calls(model(*size_from_value())) == 1
-    assert onnx_runtime._plan_calls(model(*expanding())) is None
+    assert onnx_runtime.plan_calls(model(*size_from_value())) == 1
+    assert onnx_runtime.plan_calls(model(*expanding())) is None
 
 
 @pytest.mark.thorough

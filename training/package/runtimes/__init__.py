@@ -100,9 +100,7 @@ def _create_runtime(kind: str, path: Path, answer: Answer, device: str) -> Runti
 
         return LightGBMRuntime(path)
     if kind == "onnx":
-        from tondo.training.package.runtimes.onnx import open_onnx
-
-        return open_onnx(path, answer, device)
+        return _open_onnx(path, answer, device)
     if kind == "python":
         from tondo.training.package.own_code.runtime import OwnCodeRuntime
 
@@ -119,6 +117,17 @@ def _create_runtime(kind: str, path: Path, answer: Answer, device: str) -> Runti
     from tondo.training.package.runtimes.xgboost import XGBoostRuntime
 
     return XGBoostRuntime(path)
+
+
+def _open_onnx(path: Path, answer: Answer, device: str) -> Runtime:
+    """Loads a model so that no row can exhaust this process, or change another row's score."""
+    from tondo.training.package.runtimes.onnx import OnnxSession, plan_calls
+
+    if (rows_per_call := plan_calls(path.read_bytes())) is not None:
+        return OnnxSession(path, answer.is_single, device, rows_per_call)
+    from tondo.training.package.runtimes.onnx_process import OnnxProcessRuntime
+
+    return OnnxProcessRuntime(path, answer, device)
 
 
 def _load_torch() -> None:

@@ -9,7 +9,6 @@ import onnxruntime
 
 from tondo.features.system.deadline import current_deadline
 from tondo.features.system.extras import is_module_missing
-from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.devices import CPU, serving_refusal
 from tondo.training.package.reasons import summarize_error
@@ -24,17 +23,7 @@ _CPU_ONLY_MODELS = ("TreeEnsemble", "LinearClassifier", "LinearRegressor", "SVM"
 """Prefixes of the operators that are whole models, and have no CUDA implementation."""
 
 
-def open_onnx(path: Path, answer: Answer = PROBABILITY, device: str = CPU) -> Runtime:
-    """Loads a model so that no row can exhaust this process, or change another row's score."""
-    rows_per_call = _plan_calls(path.read_bytes())
-    if rows_per_call is None:
-        from tondo.training.package.runtimes.onnx_process import OnnxProcessRuntime
-
-        return OnnxProcessRuntime(path, answer, device)
-    return OnnxSession(path, answer.is_single, device, rows_per_call)
-
-
-def _plan_calls(content: bytes) -> int | None:
+def plan_calls(content: bytes) -> int | None:
     """Returns how many rows one call may score, or None if their cost can depend on values."""
     if is_module_missing("onnx"):
         return None if may_grow(content) else 1

@@ -35,9 +35,9 @@ from tondo.training.package.row_limits import (
     row_memory_limit,
     row_time_limit,
 )
-from tondo.training.package.runtimes import FILES
 from tondo.training.package.runtimes.onnx import OnnxSession
 
+_MODEL_FILE = "model.onnx"
 _ROWS_PER_CALL = 32
 """Other requests get their turn, and the deadline is checked, after this many rows."""
 
@@ -53,7 +53,7 @@ class OnnxProcessRuntime(ProcessRuntime):
         settings = {"is_single": answer.is_single, "device": device, "seconds": row_seconds}
 
         def set_up(folder: Path) -> ProcessSetup:
-            shutil.copyfile(path, folder / FILES["onnx"])  # a restart may outlive the original
+            shutil.copyfile(path, folder / _MODEL_FILE)  # a restart may outlive the original
             return ProcessSetup(partial(_OnnxProcess, folder, settings))
 
         super().__init__(set_up)
@@ -66,7 +66,7 @@ class OnnxProcessRuntime(ProcessRuntime):
 class _OnnxProcess(ScoringProcess):
     def __init__(self, folder: Path, settings: Mapping[str, Any]) -> None:
         environment = with_tondo_on_path(child_environment(None))
-        memory = memory_for_model(folder / FILES["onnx"])
+        memory = memory_for_model(folder / _MODEL_FILE)
         super().__init__("the model process", ["-m", __name__], folder, environment, memory)
         try:
             reply, _ = self._request([_message(settings)], CHILD_TIMEOUT_S)
@@ -133,4 +133,4 @@ def _serve(stream: Any, path: Path) -> None:
 if __name__ == "__main__":
     os.dup2(2, 1)
     with socket(fileno=int(sys.argv[1])) as channel, channel.makefile("rwb") as connection:
-        _serve(connection, Path(sys.argv[2], FILES["onnx"]))
+        _serve(connection, Path(sys.argv[2], _MODEL_FILE))
