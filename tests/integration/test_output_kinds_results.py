@@ -39,6 +39,10 @@ def test_the_first_output_stands_for_the_model(tmp_path: Path) -> None:
     assert [trial["state"] for trial in run["search"]["trials"]] == ["done", "done"]
     assert "ROC curve of back" in (shop.home / "runs" / run["run"] / "evaluation.html").read_text()
 
+    segments = shop.client.segments(run)
+    assert segments.loc["target=back", "auc"] == segments.loc["all", "auc"] == run["value"]
+    assert segments.loc["target=size", "rmse"] > 0
+
     result = shop.backtest(45, 52, predictions=tmp_path / "p.parquet", out=tmp_path / "p.html")
     rows = pd.read_parquet(tmp_path / "p.parquet")
     scores = [dict(each)["back"] for each in rows["retrained"]]

@@ -87,3 +87,18 @@ def test_an_erased_event_is_nobodys_previous_event(project):
     assert erase(platform, platform.library(), subject, lambda *_: None)["complete"]
     assert not is_in_checkpoints()
     assert push(order("c1", 4, 4)) == [1, 1]
+
+
+def test_an_erased_key_leaves_a_sequence_that_does_not_return_it(project):
+    hidden = """f.FeatureView("recent", entity=shop, source=orders, features={
+        "x": f.last_events(["customer", "x"], k=3)["x"]})"""
+    (project / "definitions.py").write_text(f"{DEFINITIONS}recent = {hidden}")
+    store = tondo.open()
+    store.apply(project)
+    store.ingest("orders", [order("c1", 1, 1), order(LEAVER, 2, 2)])
+    store.materialize("recent")
+    assert store.get("recent:x", {"shop": "s1"})["values"] == {"recent__x": [2, 1]}
+    platform = open_platform(None)
+    subject = parse_subject(platform.library(), "customer", {"customer": LEAVER})
+    assert erase(platform, platform.library(), subject, lambda *_: None)["complete"]
+    assert tondo.open().get("recent:x", {"shop": "s1"})["values"] == {"recent__x": [1]}
