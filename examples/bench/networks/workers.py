@@ -43,7 +43,9 @@ def compare_workers(folder: Path, rows: int) -> Json:
     dataset = ray.data.from_blocks([_block(columns, part) for part in range(2 * _WORKERS)])
     result = TorchTrainer(
         _train_with_lightning,
-        scaling_config=ray.train.ScalingConfig(_WORKERS, resources_per_worker={"CPU": 0.5}),
+        scaling_config=ray.train.ScalingConfig(
+            num_workers=_WORKERS, resources_per_worker={"CPU": 0.5}
+        ),
         run_config=ray.train.RunConfig(storage_path=str(folder / "lightning")),
         datasets={"train": dataset},
     ).fit()
