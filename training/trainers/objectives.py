@@ -1,4 +1,4 @@
-"""What a network minimizes, and how its validation rows are measured."""
+"""Loss functions and validation metrics for networks."""
 
 from __future__ import annotations
 

@@ -67,7 +67,7 @@ def build_module() -> DeepEta:
 
 
 class ReadyTensors(dict[str, torch.Tensor]):
-    """What the network needs of ``Tensors``, from tensors that were computed beforehand."""
+    """A minimal ``Tensors`` over precomputed tensors."""
 
     @property
     def numbers(self) -> torch.Tensor:

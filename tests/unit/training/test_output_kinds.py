@@ -41,7 +41,7 @@ REVERSED = Answer("values", ("late", "minutes"), kinds=("probability", "value"))
 
 
 def two_outputs(seed: int, noise: tuple[float, float] = (1, 0), rows: int = 2_000) -> Outcomes:
-    """The same labels for every seed, and predictions with the given noise in each output."""
+    """Returns fixed labels, and predictions with the given noise in each output."""
     rng = np.random.default_rng(0)
     minutes, odds = rng.normal(30, 10, rows), rng.normal(0, 2, rows)
     label = np.column_stack([minutes, odds + rng.logistic(size=rows) > 0])

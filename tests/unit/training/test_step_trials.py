@@ -46,7 +46,7 @@ def trial_of(job: StepsJob, parameters: dict[str, Any], fold: int = 0) -> Trial:
 
 
 def train_twice(context: Any, dataset: Any) -> Any:
-    """A first training decides the rounds of a second, whose depth is no parameter of XGBoost."""
+    """Trains twice: the first run sets the second's rounds. The depth is a custom parameter."""
     first = steps.train(replace(context, model=replace(context.model, parameters={})), dataset)
     parameters = {"max_depth": context.model.parameters["levels"]}
     model = replace(context.model, parameters=parameters, rounds=first.best_round + 2)

@@ -82,7 +82,7 @@ class LightningObjective(ModuleObjective):
 
 
 class _Run:
-    """What a Lightning module finds as its ``trainer``."""
+    """A stand-in for a Lightning module's ``trainer``."""
 
     def __init__(self, epochs: int) -> None:
         self.max_epochs, self.num_training_batches = epochs, 0

@@ -24,7 +24,7 @@ _INDEX_KINDS = ("category", "tokens", "bytes")
 
 
 class Tensors(Mapping[str, torch.Tensor]):
-    """What a module's ``forward`` receives: a tensor for each input, with the rows first.
+    """The batch passed to a module's ``forward``: one tensor per input, with the rows first.
 
     Numbers are standardized, and pixels are between 0 and 1. Categories, tokens and bytes are
     int64 indexes. Whatever is missing, unknown or padding is 0.

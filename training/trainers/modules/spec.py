@@ -1,4 +1,4 @@
-"""What a trainer needs to know about a user's network. Imports no PyTorch."""
+"""Describes a user's network to a trainer, without importing PyTorch."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class NetworkSpec:
 
 
 class Inputs(dict[str, Input]):
-    """What a module's constructor receives: each of its inputs by name.
+    """The inputs passed to a module's constructor, by name.
 
     Attributes:
         numbers: The width of ``Tensors.numbers``.
