@@ -52,37 +52,62 @@ FUNCTION(block_part) {
     return Py_BuildValue("NN", part, own);
 }
 
-static int encode_value(PyObject *encoder, Value *value) {
-    PyObject *text = to_object(*value), *code = text ? PyObject_CallFunctionObjArgs(encoder, text, NULL) : NULL;
-    *value = (Value){.number = code && code != Py_None ? PyFloat_AsDouble(code) : NAN, .type = IS_FLOAT};
-    Py_XDECREF(text), Py_XDECREF(code);
-    return PyErr_Occurred() != NULL;
+/* A BlockColumn of online/blocks.py. */
+typedef struct {
+    Py_ssize_t output, length;
+    int is_count;
+    PyObject *codes, *unknown;
+} Column;
+
+static int encode_object(PyObject *object, const Column *column, float *out) {
+    if (!object) return -1;
+    if (object == Py_None) return *out = NAN, 0;
+    if (column->codes != Py_None && !(object = PyDict_GetItem(column->codes, object))) object = column->unknown;
+    double number = PyLong_CheckExact(object) ? PyLong_AsDouble(object) : PyFloat_AsDouble(object);
+    return *out = to_float32(number), number == -1.0 && PyErr_Occurred();
 }
 
-/* Writes the outputs with these indexes to a float32 matrix. If there are encoders, each column has
- * one or None. An encoder turns a text, or None, into a number or None. */
+static int encode_value(Value value, const Column *column, float *out) {
+    Py_ssize_t filled = 0;
+    if (value.type != IS_OBJECT) {
+        if (value.type != IS_NONE) out[filled++] = to_float32(value.type < IS_FLOAT ? (double)value.whole : value.number);
+    } else if (PyList_Check(value.object) || PyTuple_Check(value.object)) {
+        Py_ssize_t count = Py_SIZE(value.object);
+        PyObject *(*item)(PyObject *, Py_ssize_t) = PyList_Check(value.object) ? PyList_GetItem : PyTuple_GetItem;
+        if (column->is_count) out[filled++] = (float)count;
+        else if (count > column->length) return -1;
+        else
+            for (; filled < count; filled++)
+                if (encode_object(item(value.object, filled), column, out + filled)) return -1;
+    } else if (encode_object(value.object, column, out + filled++)) {
+        return -1;
+    }
+    while (filled < column->length) out[filled++] = NAN;
+    return 0;
+}
+
+/* Writes a tuple of BlockColumn to a float32 matrix. Returns False if a list is too long. */
 FUNCTION(block_matrix) {
     const uint8_t *data;
-    const int64_t *columns;
-    Py_ssize_t size, width, column_bytes;
-    PyObject *objects, *encoders = NULL;
+    Py_ssize_t size, width;
+    PyObject *objects, *columns;
     Py_buffer matrix;
-    if (!PyArg_ParseTuple(arguments, "y#Ony#w*|O!", &data, &size, &objects, &width, &columns, &column_bytes, &matrix,
-                          &PyTuple_Type, &encoders))
-        return NULL;
-    Py_ssize_t count = column_bytes / 8, rows = width > 0 ? size / PACKED_BYTES / width : 0;
-    int failed = matrix.len != rows * count * (Py_ssize_t)sizeof(float);
-    for (Py_ssize_t i = 0; i < count; i++) failed |= columns[i] < 0 || columns[i] >= width;
-    Py_ssize_t encoder_count = encoders ? PyTuple_Size(encoders) : 0;
-    float *out = matrix.buf;
-    for (; !failed && rows--; data += width * PACKED_BYTES)
-        for (Py_ssize_t i = 0; !failed && i < count; i++) {
+    if (!PyArg_ParseTuple(arguments, "y#OnO!w*", &data, &size, &objects, &width, &PyTuple_Type, &columns, &matrix)) return NULL;
+    Py_ssize_t rows = width > 0 ? size / PACKED_BYTES / width : 0, start = 0;
+    Py_ssize_t inputs = rows ? matrix.len / (Py_ssize_t)sizeof(float) / rows : 0;
+    int failed = 0;
+    for (Py_ssize_t i = 0; rows && !failed && i < PyTuple_Size(columns); i++) {
+        PyObject *given = ITEM(columns, i);
+        Column column = {INT_ITEM(given, 0), INT_ITEM(given, 1), ITEM(given, 2) == Py_True, ITEM(given, 3), ITEM(given, 4)};
+        if (!column.unknown || column.output < 0 || column.output >= width || column.length < 1 || column.length > inputs - start)
+            failed = fail("the matrix does not fit the block");
+        for (Py_ssize_t row = 0; !failed && row < rows; row++) {
             Value value;
-            if ((failed = unpack_value(data + columns[i] * PACKED_BYTES, objects, &value))) break;
-            if (i < encoder_count && ITEM(encoders, i) != Py_None) failed = encode_value(ITEM(encoders, i), &value);
-            else if (value.type == IS_OBJECT) value.number = PyFloat_AsDouble(value.object), failed = PyErr_Occurred() != NULL;
-            *out++ = value.type == IS_NONE ? NAN : to_float32(value.type < IS_FLOAT ? (double)value.whole : value.number);
+            failed = unpack_value(data + (row * width + column.output) * PACKED_BYTES, objects, &value) ||
+                     encode_value(value, &column, (float *)matrix.buf + row * inputs + start);
         }
+        start += failed ? 0 : column.length;
+    }
     PyBuffer_Release(&matrix);
-    return failed ? fail("the matrix does not fit the block"), NULL : Py_NewRef(Py_None);
+    return PyErr_Occurred() ? NULL : PyBool_FromLong(!failed);
 }

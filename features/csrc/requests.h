@@ -16,10 +16,21 @@ static PyObject *checked_value(PyObject *field, PyObject *value) {
     return PyObject_CallFunctionObjArgs(ITEM(field, FIELD_CONVERT), value, NULL);
 }
 
-/* `section` is NULL if the row has none. */
-static int add_fields(PyObject *row, PyObject *fields, PyObject *section) {
+/* Returns how many of the checked keys with these names the request repeats with the same value. */
+static Py_ssize_t count_repeated(PyObject *row, PyObject *shared, PyObject *request) {
+    Py_ssize_t count = 0;
+    for (Py_ssize_t i = 0; request && PyDict_CheckExact(request) && i < PyTuple_Size(shared); i++) {
+        PyObject *key = PyDict_GetItem(row, ITEM(shared, i)), *field = PyDict_GetItem(request, ITEM(shared, i));
+        int is_plain = key && field && (PyUnicode_CheckExact(key) || PyLong_CheckExact(key)) && Py_TYPE(key) == Py_TYPE(field);
+        count += is_plain && PyObject_RichCompareBool(key, field, Py_EQ) == 1;
+    }
+    return count;
+}
+
+/* `section` is NULL if the row has none. It may have `repeated` entries besides the fields. */
+static int add_fields(PyObject *row, PyObject *fields, PyObject *section, Py_ssize_t repeated) {
     if (section && !PyDict_CheckExact(section)) return -1;
-    Py_ssize_t unknown_count = section ? PyDict_Size(section) : 0;
+    Py_ssize_t unknown_count = section ? PyDict_Size(section) - repeated : 0;
     for (Py_ssize_t i = 0, count = PyTuple_Size(fields); i < count; i++) {
         PyObject *field = ITEM(fields, i), *name = ITEM(field, FIELD_NAME);
         PyObject *given = section ? Py_XNewRef(PyDict_GetItemWithError(section, name)) : NULL;
@@ -33,21 +44,22 @@ static int add_fields(PyObject *row, PyObject *fields, PyObject *section) {
 }
 
 /* `given` is a JSON object with `other_keys` besides its sections, or a Row if `is_parsed`. */
-static PyObject *checked_row(PyObject *keys, PyObject *fields, PyObject *given, int is_parsed, int other_keys) {
+static PyObject *checked_row(PyObject *keys, PyObject *fields, PyObject *shared, PyObject *given, int is_parsed, int other_keys) {
     if (!given || !(is_parsed ? PyTuple_Size(given) == 2 : PyDict_CheckExact(given))) return NULL;
     PyObject *entities = Py_XNewRef(is_parsed ? ITEM(given, 0) : PyDict_GetItemWithError(given, names[NAME_entities]));
     PyObject *request = Py_XNewRef(is_parsed ? ITEM(given, 1) : PyDict_GetItemWithError(given, names[NAME_request]));
     PyObject *row = is_parsed || PyDict_Size(given) == other_keys + !!entities + !!request ? PyDict_New() : NULL;
-    if (row && (add_fields(row, keys, entities) || add_fields(row, fields, request))) Py_CLEAR(row);
+    if (row && (add_fields(row, keys, entities, 0) || add_fields(row, fields, request, count_repeated(row, shared, request)))) Py_CLEAR(row);
     Py_XDECREF(entities), Py_XDECREF(request);
     return row;
 }
 
 /* Returns the rows of a JSON body, whose "at" is not checked, or of a tuple of Row. Or else None. */
 FUNCTION(request_rows) {
-    PyObject *keys, *fields, *body;
+    PyObject *keys, *fields, *shared, *body;
     Py_ssize_t max_rows, count = 0;
-    if (!PyArg_ParseTuple(arguments, "(O!O!n)O", &PyTuple_Type, &keys, &PyTuple_Type, &fields, &max_rows, &body)) return NULL;
+    if (!PyArg_ParseTuple(arguments, "(O!O!O!n)O", &PyTuple_Type, &keys, &PyTuple_Type, &fields, &PyTuple_Type, &shared, &max_rows, &body))
+        return NULL;
     int is_parsed = PyTuple_CheckExact(body), has_time = 0;
     PyObject *list = NULL;
     if (is_parsed) {
@@ -60,7 +72,7 @@ FUNCTION(request_rows) {
     PyObject *rows = count && count <= max_rows ? PyList_New(count) : NULL;
     for (Py_ssize_t i = 0; rows && i < count; i++) {
         PyObject *given = !list ? body : is_parsed ? ITEM(list, i) : PyList_GetItem(list, i);
-        PyObject *row = checked_row(keys, fields, given, is_parsed, !list && has_time);
+        PyObject *row = checked_row(keys, fields, shared, given, is_parsed, !list && has_time);
         if (!row || PyList_SetItem(rows, i, row) || share_gil(i)) Py_CLEAR(rows);
     }
     Py_XDECREF(list);

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, overload
+from typing import Any, NamedTuple, overload
 
 import numpy as np
 from numpy.typing import NDArray
@@ -25,6 +25,21 @@ _VALUE_TAGS = bytes(range(16))
 _STATE_OF_TAG = [state for state in STATES for _ in _VALUE_TAGS]
 
 Tiers = dict[str, tuple[str, int]]
+
+
+class BlockColumn(NamedTuple):
+    """How the output with an index fills ``length`` inputs of a model. Nulls and padding are NaN.
+
+    Attributes:
+        is_count: Whether the input is the number of the list's items.
+        codes: The numbers of known strings. Other strings become ``unknown``.
+    """
+
+    output: int
+    length: int = 1
+    is_count: bool = False
+    codes: dict[str, int] | None = None
+    unknown: float = 0.0
 
 
 @dataclass(slots=True, eq=False)
@@ -73,14 +88,11 @@ class ServedBlock(Sequence[Served]):
             return [values]
         return [values[row * width : (row + 1) * width] for row in range(len(self.positions))]
 
-    def matrix(self, outputs: bytes, encoders: tuple[object, ...] = ()) -> NDArray[np.float32]:
-        """Returns the outputs with these indexes (packed int64) as a model's input.
-
-        ``encoders`` has a function for each text, which returns its code, and None for each number.
-        """
-        matrix = np.empty((len(self.positions), len(outputs) // 8), np.float32)
-        native.block_matrix(self.data, self.objects, self.width, outputs, matrix, encoders)
-        return matrix
+    def matrix(self, columns: tuple[BlockColumn, ...], inputs: int) -> NDArray[np.float32] | None:
+        """Returns a model's input with this many numbers per row, or None if a list is too long."""
+        matrix = np.empty((len(self.positions), inputs), np.float32)
+        fits = native.block_matrix(self.data, self.objects, self.width, columns, matrix)
+        return matrix if fits else None
 
     def states(self) -> list[list[str]]:
         """Returns the states of all values, in any order, as lists of equal states."""

@@ -52,7 +52,8 @@ class RequestShape:
 
     def __post_init__(self) -> None:
         keys, fields = (tuple(map(Field.program, each)) for each in (self.keys, self.fields))
-        object.__setattr__(self, "_program", (keys, fields, MAX_ROWS))
+        shared = tuple(key.name for key in self.shared if key.dtype in ("str", "int"))
+        object.__setattr__(self, "_program", (keys, fields, shared, MAX_ROWS))
 
     def read(self, body: object, now: int) -> tuple[list[dict[str, object]], int]:
         """Returns the checked rows and the query time of a JSON body or a ``Request``."""

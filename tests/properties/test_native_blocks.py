@@ -11,6 +11,9 @@ from random import Random
 from types import SimpleNamespace
 from unittest.mock import patch
 
+import numpy as np
+import pyarrow as pa
+import pytest
 from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
@@ -26,19 +29,22 @@ from tondo.features.compiled import native
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import FOREVER
 from tondo.features.errors import BadInput, DamagedData
-from tondo.features.online.blocks import ServedBlock
+from tondo.features.online.blocks import BlockColumn, ServedBlock
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.cache import CacheBudget, CachedEntity, CellCache
 from tondo.features.online.reads.views import ViewReader
 from tondo.features.online.served import NOWHERE, Position
 from tondo.features.online.store import CacheOrigin, EntityCells, Head, Version
 from tondo.features.testing import ManualClock
+from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.keys import key_bytes
 from tondo.serving.inputs.degradation import NO_DEGRADATION
 from tondo.serving.inputs.fields import compile_field
 from tondo.serving.inputs.plan import RequestShape, request_shape
 from tondo.serving.models.model import RespondingVersion, ScoreResult
 from tondo.serving.prediction_logs.records import PredictionEntry
+from tondo.training.package.batch_inputs import compile_batch
+from tondo.training.package.columns import OTHER_CATEGORY, MatrixColumn, compile_rows, compile_table
 
 KEYS = [{"a": a, "b": b} for a in ("p", "q", "unknown", None) for b in (0, 0, 1)]
 LONG = 10**12
@@ -146,9 +152,42 @@ def test_damaged_blocks_give_values_or_errors(data, width, column):
         values = native.block_values(data, [1.5])
         assert repr(native.block_values(*native.block_part(data, [1.5]))) == repr(values)
     with suppress(IndexError, ValueError):
-        native.block_matrix(
-            data, [1.5], width, column.to_bytes(8, "little", signed=True), bytearray(8)
-        )
+        columns = BlockColumn(column), BlockColumn(0, column, codes={})
+        native.block_matrix(data, [1.5, ["a", None]], width, columns, bytearray(24))
+
+
+@given(st.integers(0, 2**32))
+def test_the_matrix_of_sequences_is_that_of_training(seed):
+    choice, schema = Random(seed).choice, {"a": str, "t": "time", "s": str, "x": float, "b": bool}
+    source = f.Source("s", table="lake.s", event_time="t", schema=schema)
+    features = {"seen": f.last_events(["s", "x", "b"], k=3), "newest": f.last(f.col("s"))}
+    made = f.FeatureView("v", entity=f.Entity("e", key="a"), source=source, features=features)
+    values = {"s": ["u", "v", "", "new", None], "x": [1.5, -1e300, None], "b": [True, False, None]}
+    rows = [
+        {"a": choice("ppq"), "t": time, **{name: choice(each) for name, each in values.items()}}
+        for time in range(1, choice([2, 4, 9]))
+    ]
+    plan, (cells, start) = plan_of(made), stored(made, rows, 3)
+    (block,) = read_all(plan, cells, 3, [start])
+    known = choice([("v", "", "u"), ("u", OTHER_CATEGORY)])
+    lists = [f"v__seen_{name}" for name in values]
+    columns = [MatrixColumn(k, f.col(k), 3, known if k.endswith("s") else None) for k in lists]
+    columns += [MatrixColumn(f"{name}.length", f.col(name).length()) for name in lists]
+    columns.append(MatrixColumn("newest", f.col("v__newest"), None, known))
+    prepare = compile_rows(plan, columns)
+    matrix = compile_batch(plan, columns, None)(block)
+    assert matrix.tobytes() == prepare(block.values()).tobytes()  # with the marks of new strings
+    table = pa.table(
+        {
+            output.column: pa.array(each, to_arrow(output.dtype))
+            for output, each in zip(plan.outputs, zip(*block.values(), strict=True), strict=True)
+        }
+    )
+    np.testing.assert_array_equal(matrix, compile_table(plan, columns)(table))
+    if matrix[:, 10].max() > 1:
+        short = [MatrixColumn("x", f.col("v__seen_x"), 1)]
+        with pytest.raises(DamagedData, match="the maximum in training was 1"):
+            compile_batch(plan, short, compile_rows(plan, short))(block)
 
 
 @cache
@@ -186,6 +225,9 @@ def test_requests_are_read_or_refused_as_in_python():
         rows[0] | {name: value} for name in (*rows[0], "at", "rows", "other") for value in values
     ]
     rows += [{"entities": {"k": "a"}}, {"entities": {"k": "a", "x": 1}}, ({"k": "a"}, {}), {}, []]
+    keys = [*values, "b", 1.0, "1"]
+    rows += [{"entities": {"k": a}, "request": {"x": None, "k": b}} for a in keys for b in keys]
+    rows += [{"request": {"x": None, "k": "a"}}, {"entities": {"k": "a"}, "request": {"k": "a"}}]
     bodies = [
         *rows,
         *({"rows": [rows[0], row], **more} for row in rows for more in ({}, {"at": time})),
@@ -198,9 +240,10 @@ def test_requests_are_read_or_refused_as_in_python():
             return str(error)
 
     dtypes = "bool", "int", "float", "str", "time", "list<float>", "map<str,int>"
-    for dtype, flag in product(dtypes, (False, True)):
-        fields = (compile_field("k", "str"),), (compile_field("x", dtype, is_optional=flag),)
-        shape = RequestShape("s", *fields, (), (), (), frozenset(), replay=flag)
+    for dtype, flag, key in product(dtypes, (False, True), ("str", "int")):
+        fields = (compile_field("k", key),), (compile_field("x", dtype, is_optional=flag),)
+        shared = fields[0] if flag else ()
+        shape = RequestShape("s", *fields, (), (), (), frozenset(), replay=flag, shared=shared)
         with without_c():
             expected = [outcome(shape, body) for body in bodies]
         assert [outcome(shape, body) for body in bodies] == expected

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-from array import array
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.language.expressions import Col
-from tondo.features.online.blocks import ServedBlock
+from tondo.features.language.expressions import Call, Col
+from tondo.features.online.blocks import BlockColumn, ServedBlock
+from tondo.features.values.dtypes import DType
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.columns import (
+    LIST_DTYPES,
     NUMERIC_DTYPES,
+    STRING_LIST_DTYPE,
     MatrixColumn,
     PrepareRows,
-    category_codes,
-    category_encoder,
+    codebook,
     matrix_dtype,
     output_types,
+    unknown_code,
 )
 
 PrepareBatch = Callable[[ServedBlock], Matrix]
@@ -27,25 +29,33 @@ def compile_batch(
 ) -> PrepareBatch:
     """Returns a batch version of ``prepare``.
 
-    Falls back to ``prepare`` unless every column is an unmodified float32 number or category.
+    Falls back to ``prepare`` unless every column is an unmodified float32 number or category, a
+    list of those, or a list's length.
     """
-    names = [
-        column.expr.name if isinstance(column.expr, Col) and column.length is None else ""
-        for column in columns
-    ]
-    types, codes = output_types(plan), category_codes(columns)
-    if matrix_dtype(columns) != "float32" or not all(
-        types.get(name) in NUMERIC_DTYPES or (name and column.name in codes)
-        for name, column in zip(names, columns, strict=True)
-    ):
+    types = output_types(plan)
+    copied = tuple(filter(None, (_block_column(column, types) for column in columns)))
+    if matrix_dtype(columns) != "float32" or len(copied) < len(columns):
         return row_wise_converter(prepare)
-    encoders = tuple(
-        category_encoder(codes[each.name]) if each.name in codes else None
-        for each in columns
-        if codes
-    )
-    outputs = array("q", map([*types].index, names)).tobytes()
-    return lambda block: block.matrix(outputs, encoders)
+    inputs = sum(column.length for column in copied)
+
+    def prepare_block(block: ServedBlock) -> Matrix:
+        matrix = block.matrix(copied, inputs)
+        return prepare(block.values()) if matrix is None else matrix  # which names the long list
+
+    return prepare_block
+
+
+def _block_column(column: MatrixColumn, types: Mapping[str, DType]) -> BlockColumn | None:
+    match column.expr:
+        case Call("length", (Col(name),)) if types[name] in (*LIST_DTYPES, STRING_LIST_DTYPE):
+            return BlockColumn([*types].index(name), is_count=True)
+        case Col(name) if column.length != 0 and not column.expands_text:
+            copy = BlockColumn([*types].index(name), column.length or 1)
+            if column.categories is not None:
+                codes = codebook(column)
+                return copy._replace(codes=codes, unknown=unknown_code(codes))
+            return copy if types[name] in (*NUMERIC_DTYPES, *LIST_DTYPES) else None
+    return None
 
 
 def row_wise_converter(prepare: PrepareRows) -> PrepareBatch:

@@ -206,11 +206,12 @@ def category_sizes(columns: Sequence[MatrixColumn]) -> tuple[int, ...]:
 
 def category_codes(columns: Sequence[MatrixColumn]) -> dict[str, dict[str, int]]:
     """Returns a mapping from string to code for each categorical input."""
-    codebooks = ((each, _codebook(each)) for each in columns if each.categories is not None)
+    codebooks = ((each, codebook(each)) for each in columns if each.categories is not None)
     return {name: codes for column, codes in codebooks for name in input_names([column])}
 
 
-def _codebook(column: MatrixColumn) -> dict[str, int]:
+def codebook(column: MatrixColumn) -> dict[str, int]:
+    """Returns the code of each of a column's categories."""
     return {text: code for code, text in enumerate(column.categories or ())}
 
 
@@ -490,11 +491,11 @@ def _value_encoder(column: MatrixColumn, error_class: type[FeatureError]) -> Cal
         return load_tokenizer(column.tokenizer, column.length or 0)
     if column.binary:
         return partial(_decode_binary, column, error_class)
-    codes = _codebook(column)
+    codes = codebook(column)
     if column.length is None:
         return category_encoder(codes)
     item_codes: dict[Any, Any] = {None: None} | codes
-    look_up, unknown = item_codes.get, itertools.repeat(UNKNOWN_CATEGORY)
+    look_up, unknown = item_codes.get, itertools.repeat(unknown_code(codes))
     return lambda items: items and [*map(look_up, items, unknown)]
 
 
@@ -513,8 +514,13 @@ def _decode_binary(
 
 def category_encoder(codes: Mapping[str, int]) -> Callable[[Any], float | None]:
     """Returns an ordinal encoder for strings. None is preserved and unknown strings become NaN."""
-    fallback_code = codes.get(OTHER_CATEGORY, UNKNOWN_CATEGORY)
+    fallback_code = unknown_code(codes)
     return lambda text: None if text is None else codes.get(text, fallback_code)
+
+
+def unknown_code(codes: Mapping[str, int]) -> float:
+    """Returns the number that stands for a string without a code."""
+    return codes.get(OTHER_CATEGORY, UNKNOWN_CATEGORY)
 
 
 @lru_cache(maxsize=32)

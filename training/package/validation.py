@@ -99,8 +99,9 @@ def compare_samples(path: Path, digest: str) -> Validation:
     samples, runtime = package.samples(), package.open_runtime()
     tolerance = RECORDED_TOLERANCE
     if package.manifest.parity.served == "onnx":
-        samples = samples[: count_affordable_rows(runtime, package.prepare_table(samples[:1]))]
-        tolerance = FLOAT32_TOLERANCE  # the samples were recorded in calls of another size
+        count = count_affordable_rows(runtime, package.prepare_table(samples[:1]))
+        if min(count, runtime.rows_per_call) < len(samples):  # they may have shared one call
+            samples, tolerance = samples[:count], FLOAT32_TOLERANCE
     expected_scores = package.manifest.answer.sort_quantiles(recorded_scores(samples))
     row_scores = runtime.predict(package.prepare(to_serving_rows(package.plan, samples)))
     table_scores = runtime.predict(package.prepare_table(samples))

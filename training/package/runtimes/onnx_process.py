@@ -38,14 +38,14 @@ from tondo.training.package.row_limits import (
 from tondo.training.package.runtimes.onnx import OnnxSession
 
 _MODEL_FILE = "model.onnx"
-_ROWS_PER_CALL = 32
+_ROWS_PER_MESSAGE = 32
 """Other requests get their turn, and the deadline is checked, after this many rows."""
 
 
 class OnnxProcessRuntime(ProcessRuntime):
     """Scores one row at a time. A row that exceeds a limit fails only its own request."""
 
-    has_independent_rows = True
+    has_independent_rows, rows_per_call = True, 1
 
     def __init__(
         self, path: Path, answer: Answer, device: str, row_seconds: float = MAX_ROW_SECONDS
@@ -59,8 +59,9 @@ class OnnxProcessRuntime(ProcessRuntime):
         super().__init__(set_up)
 
     def predict(self, matrix: Matrix) -> Floats:
-        predict, starts = super().predict, range(0, max(len(matrix), 1), _ROWS_PER_CALL)
-        return np.concatenate([predict(matrix[start : start + _ROWS_PER_CALL]) for start in starts])
+        predict, size = super().predict, _ROWS_PER_MESSAGE
+        starts = range(0, max(len(matrix), 1), size)
+        return np.concatenate([predict(matrix[start : start + size]) for start in starts])
 
 
 class _OnnxProcess(ScoringProcess):

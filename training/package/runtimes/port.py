@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from time import perf_counter, thread_time_ns
 from typing import Protocol
 
@@ -16,6 +17,8 @@ class Runtime(Protocol):
     """Whether the model runs in a separate process while the calling thread waits."""
     has_independent_rows: bool = False
     """Whether a row's score is known not to depend on the other rows of its matrix."""
+    rows_per_call: int = sys.maxsize
+    """The most rows that the library scores at a time. It can change the last digits of scores."""
 
     def predict(self, matrix: Matrix) -> Floats:
         """Scores a batch and returns an array of shape (rows,) or (rows, outputs)."""
@@ -52,6 +55,7 @@ class SortedQuantilesRuntime(Runtime):
         self._answer = answer
         self.is_apart = runtime.is_apart
         self.has_independent_rows = runtime.has_independent_rows
+        self.rows_per_call = runtime.rows_per_call
 
     def predict(self, matrix: Matrix) -> Floats:
         return self._answer.sort_quantiles(self.unordered.predict(matrix))
