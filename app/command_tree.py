@@ -149,6 +149,10 @@ def _load_group(name: str) -> typer.Typer:
         from tondo.app.models.automation.commands import backfill
 
         group.command()(backfill)
+    if name == "models":
+        from tondo.app.models.batch.commands import predict
+
+        group.command()(predict)
     return _complete_features(group) if name == "features" else group
 
 

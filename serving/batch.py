@@ -10,6 +10,7 @@ import functools
 import itertools
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -20,10 +21,15 @@ import pyarrow.parquet as pq
 
 from tondo.features.errors import BadInput, DamagedData
 from tondo.features.offline.joining.staged_join import StageRunner
-from tondo.features.offline.outputs import write_tables
-from tondo.features.offline.shuffle.exchange import ExchangePath, read_partition, write_parts
+from tondo.features.offline.shuffle.exchange import (
+    ExchangePath,
+    open_exchange,
+    read_partition,
+    write_parts,
+)
+from tondo.features.offline.tables.changes import ReadTables
 from tondo.features.online.freshness import Deadline
-from tondo.features.system.lake_files import resolve_file_system
+from tondo.features.system.lake_files import is_local, resolve_file_system
 from tondo.serving.inputs.degradation import LEVEL_COLUMN, REASON_COLUMN
 from tondo.training.package import Package, Runtime, load_package
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer
@@ -31,7 +37,8 @@ from tondo.training.package.candidates.selection import QUERY, best_first
 from tondo.training.package.columns import compute_column, output_types
 from tondo.training.package.scoring import score_table
 
-OUTPUT_COLUMNS = (PREDICTION, "model_family", "model_version", "model_digest", "run")
+FAMILY_COLUMN, VERSION_COLUMN = "model_family", "model_version"
+OUTPUT_COLUMNS = (PREDICTION, FAMILY_COLUMN, VERSION_COLUMN, "model_digest", "run")
 """The columns added to the input rows. Classifiers also add the most probable class."""
 RANK = "rank"
 """The column with an item's position among a user's best, from 1."""
@@ -56,14 +63,6 @@ class BatchModel:
     time_column: str = ""
 
 
-@dataclass(slots=True)
-class BatchCounts:
-    """The number of rows written and, with ``k``, of the users that they belong to."""
-
-    rows: int = 0
-    users: int = 0
-
-
 @dataclass(frozen=True, slots=True)
 class _RowGroupTask:
     """One row group of the joined rows, and the file for its predictions."""
@@ -84,23 +83,36 @@ def check_columns(spine: Sequence[str], answer: Answer) -> None:
 
 
 def predict_file(
-    model: BatchModel, joined_path: ExchangePath, out: Path, scratch: ExchangePath, run: StageRunner
-) -> BatchCounts:
-    """Scores a Parquet file of joined rows.
+    model: BatchModel, joined_path: ExchangePath, scratch: ExchangePath, run: StageRunner
+) -> ReadTables:
+    """Scores a Parquet file of joined rows, and returns a reader of the results in ``scratch``.
 
-    Rows are written to ``out`` in input order, with ``OUTPUT_COLUMNS`` replacing the features.
-    ``joined_path`` and ``scratch`` are local paths or object storage URLs that all tasks must be
-    able to access.
+    They are in input order, with ``OUTPUT_COLUMNS`` replacing the features. ``joined_path`` and
+    ``scratch`` are local paths or object storage URLs that all tasks must be able to access. Row
+    groups whose results are already in a local ``scratch`` are not scored again.
     """
     with _open_parquet(joined_path) as file:
-        groups = range(file.num_row_groups)
-    tasks = [
-        _RowGroupTask(model, str(joined_path), n, f"{scratch}/predicted-{n}.arrow") for n in groups
-    ]
-    scored_paths = run("predict", _predict_row_group, tasks)
-    tables, counts = (read_partition([file], 0) for file in scored_paths), BatchCounts()
-    counts.rows = write_tables(out, _rank(tables, model.k, counts) if model.k else tables)
-    return counts
+        paths = [f"{scratch}/predicted-{group}.arrow" for group in range(file.num_row_groups)]
+    tasks = [_RowGroupTask(model, str(joined_path), *each) for each in enumerate(paths)]
+    run("predict", _predict_row_group, [task for task in tasks if not _is_done(task)])
+
+    def read() -> Iterator[pa.Table]:
+        tables = (_with_run(read_partition([path], 0), model.run) for path in paths)
+        return _rank(tables, model.k) if model.k else tables
+
+    return read
+
+
+def _is_done(task: _RowGroupTask) -> bool:
+    """A killed task leaves a file without its footer."""
+    with suppress(OSError, pa.ArrowInvalid):
+        return is_local(task.out) and open_exchange(task.out).num_record_batches == 1
+    return False
+
+
+def _with_run(rows: pa.Table, run: str) -> pa.Table:
+    """Names the run that completes the rows, which may have been scored by a killed one."""
+    return rows.set_column(rows.column_names.index("run"), "run", pa.repeat(run, len(rows)))
 
 
 def predict_table(model: BatchModel, table: pa.Table) -> pa.Table:
@@ -161,9 +173,8 @@ def _keep_best(rows: pa.Table, k: int) -> pa.Table:
     )
 
 
-def _rank(tables: Iterable[pa.Table], k: int, counts: BatchCounts) -> Iterator[pa.Table]:
+def _rank(tables: Iterable[pa.Table], k: int) -> Iterator[pa.Table]:
     for rows in _whole_users(tables):
-        counts.users += len(rows[QUERY].unique())
         yield _keep_best(rows, k).drop_columns(QUERY)
 
 

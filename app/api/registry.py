@@ -35,6 +35,7 @@ _AREA_BY_MODULE = {
     "governance.erasure.operations": ApiArea("Data", None),
     "operations.files_and_work": ApiArea("Data", "files"),
     "models.registry.operations": _MODELS_AREA,
+    "models.batch.operations": _MODELS_AREA,
     "models.inspection.operations": _MODELS_AREA,
     "monitoring.diagnostics.operations": _PLATFORM_AREA,
     "serving.deployments.operations": _PLATFORM_AREA,

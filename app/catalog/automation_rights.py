@@ -44,6 +44,8 @@ def _check(automation: Resource, rights: DataRights, name: str = "") -> None:
     addresses = [f"{kind}/{target}"]
     upstream = [f"ModelFamily/{read_reference(each)[0]}" for each in spec.get("upstream", ())]
     action = spec["then"] if automation.kind == "Rule" else "refresh"
+    if spec.get("predict"):  # which only reads its model
+        action = "predict"
     if kind == "Monitor" and action == "retrain" and (monitor := rights.find(addresses[0])):
         addresses.append(f"ModelFamily/{monitor.spec['family']}")
     changes_target = action in ("refresh", *_FAMILY_ACTIONS)
@@ -54,7 +56,7 @@ def _check(automation: Resource, rights: DataRights, name: str = "") -> None:
             f"Move the {automation.kind.lower()} to that project.",
         )
     can_read = all(map(rights.can_refer_to, (*addresses, *upstream)))
-    if action in ("refresh", "retrain"):
+    if action in ("predict", "refresh", "retrain"):
         can_read &= all(map(rights.can_read, addresses))
         can_read &= kind != "Source" or rights.can_derive(target)
     if not can_read:

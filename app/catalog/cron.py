@@ -20,6 +20,8 @@ from tondo.features.values.timestamps import from_epoch_micros, to_epoch_micros
 MISSED_RUN_THRESHOLD = 10 * MINUTE
 """The delay after which a scheduled run counts as missed."""
 _FIELD_COUNT = 5
+_LONGEST_PAUSE = 8 * 366 * DAY
+"""From one February 29 to the next, around the year 2100."""
 
 
 def check_cron(cron: str) -> None:
@@ -75,3 +77,8 @@ def latest_occurrence(cron: str, zone: str, earliest: int, now: int) -> int:
             return times[-1]
         lookback *= 8
     return [earliest, *occurrences_between(cron, zone, earliest, now + 1)][-1]
+
+
+def previous_occurrence(cron: str, zone: str, time: int) -> int:
+    """Returns the last scheduled time before ``time`` (UTC µs)."""
+    return latest_occurrence(cron, zone, time - _LONGEST_PAUSE, time - 1)

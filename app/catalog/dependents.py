@@ -13,6 +13,7 @@ from tondo.app.catalog.served_models import uses_as_fallback
 from tondo.app.catalog.specs import DRIFT
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureService, FeatureView, RequestView, joined_views
+from tondo.training.gallery import read_reference
 
 
 def find_dependents(resource: Resource, others: Iterable[Resource]) -> list[str]:
@@ -56,17 +57,20 @@ def direct_dependencies(resource: Resource) -> set[str]:
     if isinstance(definition, RequestView):
         return _view_addresses(referenced_view_names(definition))
     reference = referenced_resource(resource)
+    earlier = {f"Schedule/{name}" for name in resource.spec.get("after", ())}
     if reference is None or is_glob_pattern(reference[1]):
-        return set()
+        return earlier
     label_sources = (f"Source/{name}" for name in resource.spec.get("label_sources", ()))
-    return {"/".join(reference), *label_sources}
+    return {"/".join(reference), *label_sources, *earlier}
 
 
 def referenced_resource(resource: Resource) -> tuple[str, str] | None:
     """Returns the kind and name (or name pattern) that a resource's spec refers to, if any."""
-    if resource.kind not in REFERENCE_FIELDS:
+    if resource.kind not in REFERENCE_FIELDS or resource.spec.get("run"):
         return None
     kind, field = reference_field(resource)
+    if field == "predict":
+        return kind, read_reference(resource.spec[field].removeprefix("Chain/"))[0]
     return kind, str(resource.spec[field])
 
 
@@ -78,6 +82,8 @@ def reference_field(resource: Resource) -> tuple[str, str]:
         return "FeatureView", "view"
     if resource.kind == "Schedule" and resource.spec.get("source"):
         return "Source", "source"
+    if resource.kind == "Schedule" and (model := resource.spec.get("predict")):
+        return "Chain" if model.startswith("Chain/") else "ModelFamily", "predict"
     return REFERENCE_FIELDS[resource.kind]
 
 

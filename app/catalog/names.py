@@ -242,6 +242,8 @@ def _referenced_names(resource: Resource) -> Iterator[str]:
     """Yields the names referenced by a resource's spec."""
     yield from (resource.spec.get(field, "") for field in _REFERENCE_FIELDS.get(resource.kind, ()))
     yield from (_split_version(each)[0] for each in resource.spec.get("upstream", ()))
+    yield _split_version(resource.spec.get("predict", "").removeprefix("Chain/"))[0]
+    yield from resource.spec.get("after", ())
     yield from resource.spec.get("label_sources", ())
     yield from _view_roles(resource)
 
@@ -358,6 +360,8 @@ class _ResourceRenamer:
                 spec["fallback"] = {**spec["fallback"], "model": self._resolve(MODEL, fallback)}
         if resource.kind == "Experiment":
             spec |= self._rename_experiment(spec, stored_name)
+        if resource.kind == "Schedule":
+            spec |= self._rename_schedule(spec)
         if sources := spec.get("label_sources"):
             spec["label_sources"] = {self._resolve("Source", n): sources[n] for n in sources}
         if spec.get("upstream"):
@@ -366,6 +370,24 @@ class _ResourceRenamer:
                 self._resolve("ModelFamily", f) + suffix for f, suffix in references
             ]
         return spec
+
+    def _rename_schedule(self, spec: Mapping[str, Any]) -> dict[str, Any]:
+        fields: dict[str, Any] = {
+            n: self._table_name(spec[n]) for n in ("spine", "out") if n in spec
+        }
+        if "after" in spec:
+            fields["after"] = [self._resolve("Schedule", name) for name in spec["after"]]
+        if (model := spec.get("predict", "")).startswith("Chain/"):
+            fields["predict"] = f"Chain/{self._resolve('Chain', model.removeprefix('Chain/'))}"
+        elif model:
+            family, suffix = _split_version(model)
+            fields["predict"] = self._resolve("ModelFamily", family) + suffix
+        return fields
+
+    def _table_name(self, table: str) -> str:
+        """Returns the stored name of a table of the project's sources, or else the name itself."""
+        stored_table = self.tables.get((self.project, table))
+        return stored_table or self.names.find_stored_name(self.project, TABLE, table) or table
 
     def _served_model_name(self, model: str, family: str) -> str:
         """Returns a deployment's ``model`` field, or "" if it can default to the family name."""
@@ -384,9 +406,7 @@ class _ResourceRenamer:
 
     def _rename_metric(self, metric: Mapping[str, Any]) -> Mapping[str, Any]:
         table = metric.get("table", "")
-        stored_table = self.tables.get((self.project, table))
-        stored_table = stored_table or self.names.find_stored_name(self.project, TABLE, table)
-        return {**metric, "table": stored_table} if stored_table else metric
+        return {**metric, "table": self._table_name(table)} if table else metric
 
     def _rename_nested(self, definition: Any) -> Any:
         """Returns a definition with stored names, including in nested definitions."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from tondo.app.catalog.deployment_status import progress_from_status
+from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.run_status import gate_failure_reason, is_draft_run
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.catalog.store import Catalog
@@ -26,6 +27,13 @@ def production_version(catalog: Catalog, gallery: Gallery, family: str) -> Model
         if progress.serving and progress.target and progress.target.version == champion.version:
             return gallery.get(family, progress.serving.version)
     return champion
+
+
+def served_version(gallery: Gallery, deployment: StoredResource) -> ModelVersion:
+    """Returns the version that a deployment serves, or is to serve. Raises NotFound."""
+    spec = DeploymentSpec.model_validate(deployment.resource.spec)
+    serving_version = progress_from_status(deployment.status).serving
+    return gallery.get(spec.family, serving_version.version if serving_version else spec.reference)
 
 
 def gate_block_reason(catalog: Catalog, gallery: Gallery, version: ModelVersion) -> str:

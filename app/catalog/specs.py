@@ -40,7 +40,7 @@ from tondo.features.durations import (
 )
 from tondo.features.findings.codes import CODES
 from tondo.features.findings.severities import ALL_WARNINGS
-from tondo.features.values.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean, is_lake_table, names_lake_table
 from tondo.features.values.yaml_text import UnquotedScalar, unquoted_to_json
 from tondo.serving.capacity.dedicated_replicas import (
     DEFAULT_LIMITS,
@@ -545,8 +545,8 @@ class MonitorSpec(Spec):
 
     Attributes:
         family: The model family to check.
-        rows: The data to check: labeled rows with features joined as in training, or ``served``
-            requests with the features that the model received.
+        rows: The data to check: labeled rows with features joined as in training, ``served``
+            requests with the features that the model received, or the rows ``scored`` into tables.
         columns: The names or patterns of the columns to compare.
         segment: A column to group by. Each segment is also compared with the same segment of the
             training data.
@@ -559,7 +559,7 @@ class MonitorSpec(Spec):
     """
 
     family: Name
-    rows: Literal["labelled", "served"] = "labelled"
+    rows: Literal["labelled", "served", "scored"] = "labelled"
     columns: tuple[str, ...] = ("*",)
     segment: str = ""
     freshness: Annotated[Duration, Field(gt=0)] | None = None
@@ -658,13 +658,37 @@ class RuleSpec(Spec):
         return self
 
 
+def _check_lake_table(name: str) -> None:
+    if name and not (names_lake_table(name) and is_lake_table(name)):
+        raise BadInput(f"{name!r} is not a lake table", "Use a name such as lake.scores.")
+
+
+LakeTable = Annotated[str, _string_validator(_check_lake_table)]
+_PREDICTION_FIELDS = ("spine", "out", "time", "window", "k")
+_OPTIONAL_SCHEDULE_FIELDS = (
+    *("source", "skip_check", "predict", "run", "code", "after", "late_after", "max_wait"),
+    *_PREDICTION_FIELDS,
+)
+
+
 class ScheduleSpec(Spec):
-    """Trains a model family, materializes a view or derives a table, by ``cron`` or on changes.
+    """Trains, predicts, materializes, derives or calls a function, by ``cron`` or on changes.
 
     Attributes:
         family: A model family to train.
         view: A view to materialize.
         source: A derived source to recompute, after any derived inputs.
+        predict: A model to score rows with: ``FAMILY[:VERSION|@ALIAS]`` or ``Chain/NAME``.
+        run: A function to call, as ``FILE.py:NAME``. The file is relative to the schedule's.
+        code: The stored code of ``run``, which ``apply`` sets.
+        spine: The lake table whose new rows ``predict`` scores. Without it, all known entities.
+        out: The lake table that gets the predictions.
+        time: The time column of ``spine``, if it is not its source's event time.
+        window: How far back from its time a run scores rows. By default, there is no limit.
+        k: For a model with candidates, the number of items for each user.
+        after: Schedules that must have succeeded first. Without a trigger, their success is one.
+        late_after: How long a run may wait for its inputs before an alert opens.
+        max_wait: How long after its time a run starts without its inputs. Default: never.
         skip_check: Whether to publish the rows of ``source`` without the leak check.
         cron: The times at which to run.
         timezone: The time zone of ``cron``, such as ``Europe/Berlin``.
@@ -672,8 +696,8 @@ class ScheduleSpec(Spec):
         upstream: The model families or ``family@alias`` references whose changes trigger training.
         cool_down: The minimum delay after a run before a change can trigger another run.
             Defaults to a day for a family, and otherwise to a minute.
-        missed: Whether to catch up on the latest missed run or skip all missed runs. Runs are
-            missed while the platform is down or another run is in progress.
+        missed: Whether to catch up on missed runs or skip them. Runs are missed while the platform
+            is down or another run is in progress.
         promote: Whether a version that passes its gates becomes the champion.
         settings: Training parameters, as for ``tondo train --set``.
     """
@@ -681,6 +705,17 @@ class ScheduleSpec(Spec):
     family: str = ""
     view: str = ""
     source: str = ""
+    predict: Annotated[str, _string_validator(lambda text: text and read_reference(text))] = ""
+    run: Annotated[str, Field(pattern=r"^(.+\.py:\w+)?$")] = ""
+    code: Mapping[str, str] = Field(default_factory=dict)
+    spine: LakeTable = ""
+    out: LakeTable = ""
+    time: str = ""
+    window: Annotated[Duration, Field(gt=0)] | None = None
+    k: Annotated[int, Field(ge=1)] | None = None
+    after: tuple[Name, ...] = ()
+    late_after: Duration = hours(1)
+    max_wait: Duration | None = None
     skip_check: bool = False
     cron: CronExpression = ""
     timezone: TimeZoneName = "UTC"
@@ -707,24 +742,63 @@ class ScheduleSpec(Spec):
 
     @model_serializer(mode="wrap")
     def _omit_defaults(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Omits unset fields of derived tables, so that older stored specs compare equal."""
+        """Omits unset fields that were added later, so that older stored specs compare equal."""
         data: dict[str, Any] = write(self)
-        return {n: v for n, v in data.items() if v or n not in ("source", "skip_check")}
+        defaults = {
+            n: type(self).model_fields[n].get_default(call_default_factory=True) for n in data
+        }
+        unset = {
+            name
+            for name in _OPTIONAL_SCHEDULE_FIELDS
+            if name in data and getattr(self, name) == defaults[name]
+        }
+        return {name: value for name, value in data.items() if name not in unset}
+
+    @property
+    def only_follows(self) -> bool:
+        """Whether the success of the schedules in ``after`` is its only trigger."""
+        return bool(self.after) and not (self.cron or self.new_data or self.upstream)
+
+    def has_waited_enough(self, due_at: int, now: int) -> bool:
+        """Whether a run starts even without its inputs. Times are in UTC µs."""
+        return self.max_wait is not None and now >= due_at + self.max_wait
+
+    @model_validator(mode="after")
+    def _validate_prediction(self) -> ScheduleSpec:
+        if not self.predict:
+            if names := [name for name in _PREDICTION_FIELDS if getattr(self, name)]:
+                raise ValueError(f"{names[0]} requires predict to be set")
+        elif not self.out:
+            raise ValueError("predict requires out, a table such as lake.scores")
+        elif not self.cron or self.new_data:
+            raise ValueError("predict runs once for each period: set cron, and not new_data")
+        elif self.out == self.spine:
+            raise ValueError("out and spine must be different tables")
+        elif (self.time or self.window) and not self.spine:
+            raise ValueError("time and window require spine to be set")
+        return self
 
     @model_validator(mode="after")
     def _validate_trigger(self) -> ScheduleSpec:
-        if sum(map(bool, (self.family, self.view, self.source))) != 1:
+        if sum(map(bool, (self.family, self.view, self.source, self.predict, self.run))) != 1:
             raise ValueError(
-                "set either family (to train), view (to materialize) or source (to derive)"
+                "set either family (to train), view (to materialize), source (to derive), predict "
+                "or run"
             )
+        if self.run and self.new_data:
+            raise ValueError("a function has no known tables to watch: set cron or after")
+        if self.code and not (
+            self.run and self.code.get("is") == "captured_function" and "digest" in self.code
+        ):
+            raise ValueError("code is set by apply, for run")
         if not self.family and (self.upstream or self.promote or self.settings):
             raise ValueError("upstream, promote and settings require family to be set")
         if self.skip_check and not self.source:
             raise ValueError("skip_check requires source to be set")
-        if not (self.family or self.cron or self.new_data):
-            raise ValueError("the schedule has no trigger: set cron or new_data")
-        if not (self.cron or self.new_data or self.upstream):
-            raise ValueError("the schedule has no trigger: set cron, new_data or upstream")
+        if not (self.family or self.cron or self.new_data or self.after):
+            raise ValueError("the schedule has no trigger: set cron, new_data or after")
+        if not (self.cron or self.new_data or self.upstream or self.after):
+            raise ValueError("the schedule has no trigger: set cron, new_data, upstream or after")
         if self.family in [read_reference(name)[0] for name in self.upstream]:
             raise ValueError(f"{self.family} cannot be upstream of itself")
         return self

@@ -198,14 +198,8 @@ class HttpTransport(Transport):
 
 def _check_output(operation: Declaration, out: str | Path) -> None:
     """Raises BadInput before minutes of work whose result could not be saved."""
-    from tondo.features.offline.outputs import check_output, is_lake_table
+    from tondo.features.offline.outputs import check_output
 
-    if operation.name == "predict_rows" and is_lake_table(str(out)):
-        raise BadInput(
-            f"predictions cannot be written to the table {out} through the control API",
-            "Write the predictions to a file, such as scores.parquet, or ask an operator to "
-            "run this on the platform's machine.",
-        )
     if operation.route.has_output_type:
         check_output(Path(out))
     elif not Path(out).absolute().parent.is_dir():

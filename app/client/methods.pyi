@@ -47,10 +47,10 @@ from tondo.app.governance.erasure.results import (
 from tondo.app.governance.keys.results import ListedApiKey
 from tondo.app.models.automation.results import ScheduleBackfillResult
 from tondo.app.models.backtests.results import BacktestPredictions
+from tondo.app.models.batch.results import BatchPredictionResult
 from tondo.app.models.inspection.results import ComparedRuns, VersionEvaluation, WrittenTestRows
 from tondo.app.models.registry.results import (
     AliasAtTime,
-    BatchPredictionResult,
     ComparedModelMetric,
     CompressionResult,
     ExportedModel,
@@ -132,6 +132,15 @@ class IngestOptions(WrittenOptions, total=False):
     allow_duplicates: bool
     replace: TimeRangeLike | None
 
+class PredictToFileOptions(WrittenOptions, total=False):
+    since: TimestampLike
+    until: TimestampLike
+    at: TimestampLike
+    time: str
+    part: Literal["", "query", "item"]
+    run: str
+    k: int | None
+
 class PromoteOptions(TypedDict, total=False):
     force: bool
 
@@ -196,13 +205,6 @@ class WriteJoinOptions(WrittenOptions, total=False):
     unlabelled: Literal["null", "drop"]
     as_of: TimestampLike | None
 
-class WritePredictionsOptions(WrittenOptions, total=False):
-    at: TimestampLike
-    time: str
-    part: Literal["", "query", "item"]
-    run: str
-    k: int | None
-
 class DeclaredMethods:
     def _apply(self, wanted: Mapping[str, Any]) -> ChangeSet: ...
     def _compare_runs(self, reference: str, others: Sequence[str]) -> ComparedRuns: ...
@@ -263,6 +265,39 @@ class DeclaredMethods:
     def _plan_erasure(
         self, request: Mapping[str, Any], *, check: bool = False
     ) -> ErasureReview: ...
+    def _predict_to_file(
+        self,
+        reference: VersionLike,
+        rows: Any,
+        out: str | Path,
+        *,
+        since: TimestampLike = "",
+        until: TimestampLike = "",
+        at: TimestampLike = "",
+        time: str = "event_time",
+        part: Literal["", "query", "item"] = "",
+        run: str = "",
+        k: int | None = None,
+        table: str = "",
+        type: Literal["parquet", "csv", "arrow"] = "parquet",
+        **written: Unpack[WrittenOptions],
+    ) -> BatchPredictionResult: ...
+    def _predict_to_table(
+        self,
+        reference: VersionLike,
+        rows: Any,
+        into: str,
+        *,
+        since: TimestampLike = "",
+        until: TimestampLike = "",
+        at: TimestampLike = "",
+        time: str = "event_time",
+        part: Literal["", "query", "item"] = "",
+        run: str = "",
+        k: int | None = None,
+        table: str = "",
+        **written: Unpack[WrittenOptions],
+    ) -> BatchPredictionResult: ...
     def _promote(
         self, family: str, alias: str, version: int, reason: str = "", *, force: bool = False
     ) -> ModelPromotion: ...
@@ -395,12 +430,12 @@ class DeclaredMethods:
         """
 
     def backfill(self, schedule: str, span: str, *, dry_run: bool = True) -> ScheduleBackfillResult:
-        """Trains a model for each past occurrence of a schedule, in order.
+        """Trains or predicts for each past occurrence of a schedule, in order.
 
         Args:
             schedule: The name of a cron schedule.
             span: A time range as `FROM/UNTIL`, or one UTC day.
-            dry_run: List the scheduled times without training.
+            dry_run: List the scheduled times without running them.
         """
 
     def cancel_run(self, name: str) -> ListedRun | RunState:
@@ -1011,30 +1046,5 @@ class DeclaredMethods:
             label_id: Match labels by this id column, and use the newest label.
             unlabelled: What becomes of rows without a label.
             as_of: Read the lake as of this time; a date means the end of that day.
-            written: Parsing options, such as `times`, the time zone.
-        """
-
-    def write_predictions(
-        self,
-        reference: VersionLike,
-        rows: Any,
-        out: str | Path,
-        *,
-        at: TimestampLike = "",
-        time: str = "event_time",
-        part: Literal["", "query", "item"] = "",
-        run: str = "",
-        k: int | None = None,
-        **written: Unpack[WrittenOptions],
-    ) -> BatchPredictionResult:
-        """Writes batch predictions to a file, using point-in-time features.
-
-        Args:
-            rows: The rows to score. Default: all active entities, with `Spine(every=…)`.
-            at: When to score the active entities. Default: now, or the end of older data.
-            time: The rows' time column.
-            part: Return this tower's embeddings instead of predictions.
-            run: The ID of this prediction run.
-            k: For a model with candidates, how many items to return for each user, each with its `rank` from 1. Without rows, the default is 10.
             written: Parsing options, such as `times`, the time zone.
         """

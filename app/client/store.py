@@ -15,6 +15,7 @@ from tondo.app.client.display import as_result
 from tondo.app.data.discovery import DiscoveryMethods
 from tondo.app.data.features import DataMethods
 from tondo.app.models.backtests import BacktestMethods
+from tondo.app.models.batch import BatchMethods
 from tondo.app.models.inspection import InspectionMethods
 from tondo.app.projects.apply import ProjectMethods
 from tondo.app.projects.resources import ResourceMethods
@@ -40,6 +41,7 @@ _METHOD_HINTS = {
 
 class Store(
     BacktestMethods,
+    BatchMethods,
     DataMethods,
     DeploymentMethods,
     DiscoveryMethods,

@@ -21,6 +21,7 @@ from tondo.app.catalog.results import (
     ChangeSet,
     ResourceChange,
 )
+from tondo.app.catalog.schedule_order import check_schedule_order
 from tondo.app.catalog.visibility import Visibility, format_dependents
 from tondo.app.control.consequences import ImpactAnalyzer
 from tondo.app.control.plan_checks import PlannedState, check_plan
@@ -226,6 +227,7 @@ def _validate_resources(
     check_chains(resources)
     check_language_models(resources)
     check_refresh_schedules(resources, library)
+    check_schedule_order(resources)
     check_rollouts(resources, library)
     check_node_pools(resources)
     check_experiments(

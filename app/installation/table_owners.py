@@ -96,6 +96,11 @@ def resolve_batch_table(platform: MetadataAndLake, project: str, name: str) -> s
     )
 
 
+def table_projects(platform: MetadataAndLake, table: str) -> set[str]:
+    """Returns the projects that use a table for a source or for batch predictions."""
+    return _TableOwners(platform).direct_owners(table)
+
+
 def _is_owned_by_others(owners: set[str], project: str) -> bool:
     return bool(owners and project) and project not in owners
 

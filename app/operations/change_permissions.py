@@ -126,7 +126,7 @@ class ChangePermissions:
         any project could claim it later.
         """
         target = referenced_resource(resource)
-        if target is not None and not is_glob_pattern(target[1]):
+        if target and not is_glob_pattern(target[1]) and not resource.spec.get("predict"):
             yield Role.OWNER, self._project_by_address.get("/".join(target), ALL_PROJECTS)
 
     def _upstream_roles(self, resource: Resource) -> Iterator[RequiredRole]:

@@ -7,6 +7,7 @@ from contextlib import suppress
 from functools import cache
 from typing import Any
 
+from tondo.app.catalog.chains import chains_by_model_name
 from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.namespaces import VIEW
 from tondo.app.catalog.resources import Resource
@@ -72,6 +73,15 @@ def family_project(platform: MetadataStores, family: str) -> str:
     return "" if stored_family is None else stored_family.resource.project
 
 
+def model_project(platform: MetadataStores, name: str) -> str:
+    """Returns the project of a model family, or of the chain with this public name, or ""."""
+    if project := family_project(platform, name):
+        return project
+    with platform.catalog() as catalog:
+        chain = chains_by_model_name(catalog.resources("Chain")).get(name)
+    return chain.project if chain else ""
+
+
 def resource_project(resource: Resource, family_projects: Mapping[str, str]) -> str:
     """Returns a resource's project. A run defaults to its model family's project."""
     if resource.kind == "Run":
@@ -113,7 +123,7 @@ def _find_view_project(platform: MetadataStores, name: str) -> str:
 
 def _family_lookup(argument: str) -> ProjectLookup:
     """Returns a function that finds the project owning the model in path parameter ``argument``."""
-    return lambda platform, path: family_project(platform, read_reference(path[argument])[0])
+    return lambda platform, path: model_project(platform, read_reference(path[argument])[0])
 
 
 def resolve_path_names(platform: MetadataStores, path_params: Mapping[str, str]) -> dict[str, str]:

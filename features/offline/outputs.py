@@ -200,11 +200,3 @@ _WRITERS: Mapping[str, Callable[[Path, pa.Schema], Any]] = {
     ".csv": lambda path, schema: csv.CSVWriter(str(path), schema),
 }
 OUTPUT_SUFFIXES = tuple(_WRITERS)
-
-
-_FILE_SUFFIXES = (*OUTPUT_SUFFIXES, ".ndjson", ".jsonl", ".json", ".gz")
-
-
-def is_lake_table(name: str) -> bool:
-    """Returns whether a name refers to a lake table rather than a file."""
-    return name.startswith("lake.") and not name.lower().endswith(_FILE_SUFFIXES)

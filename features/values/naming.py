@@ -63,6 +63,12 @@ def is_lake_table(name: str) -> bool:
     return _TABLE_NAME_PATTERN.fullmatch(name) is not None
 
 
+def names_lake_table(argument: str) -> bool:
+    """Whether an argument that may also be a file's path refers to a lake table."""
+    suffixes = (".parquet", ".arrow", ".csv", ".ndjson", ".jsonl", ".json", ".gz")
+    return argument.startswith("lake.") and not argument.lower().endswith(suffixes)
+
+
 def validate_column_name(context: str, name: Any) -> str:
     """Validates and returns a column name. Raises DefinitionError if it is invalid.
 

@@ -43,7 +43,7 @@ class ChainPart:
 
 
 def _all_match(conditions: Mapping[str, Sequence[Any]], values: Mapping[str, Any]) -> bool:
-    return all(_matches(values.get(name), condition) for name, condition in conditions.items())
+    return all(matches(values.get(name), condition) for name, condition in conditions.items())
 
 
 def is_range(condition: Sequence[Any]) -> bool:
@@ -65,7 +65,8 @@ def _parse_part(part: Mapping[str, Any]) -> ChainPart:
     return ChainPart(**{**part, **conditions})
 
 
-def _matches(value: Any, condition: Sequence[Any]) -> bool:
+def matches(value: Any, condition: Sequence[Any]) -> bool:
+    """Whether a value meets one condition."""
     if is_range(condition):
         return isinstance(value, int | float) and condition[0] <= value <= condition[1]
     return value in condition

@@ -33,7 +33,7 @@ from tondo.app.installation.compose import open_platform
 from tondo.app.models.automation.service.backfill import plan_backfill
 from tondo.app.models.automation.service.external_changes import ExternalChanges
 from tondo.app.models.automation.service.schedules import TrainingScheduler
-from tondo.app.models.registry.service.active_entities import select_active_entities
+from tondo.app.models.batch.service.entities import select_entities
 from tondo.app.projects.apply.service.permissions import resolve_resources
 from tondo.features.offline.lake import TableSpec
 from tondo.features.values.timestamps import to_epoch_micros
@@ -184,7 +184,7 @@ def test_a_project_reads_its_applied_source_and_not_a_namesake(shop: LabeledShop
 
     outsider = Identity("ann", {"shop": Role.OWNER}, "shop")
     with pytest.raises(Forbidden):
-        select_active_entities(platform, outsider, trained, None)
+        select_entities(platform, outsider, trained, None)
     spec = {"service": "inputs", "label_sources": {"garden.purchases": ["at"]}}
     with pytest.raises(NotFound, match="refers to Source"):
         resolve_resources(platform, outsider, [make("ModelFamily", FAMILY, spec, project="shop")])

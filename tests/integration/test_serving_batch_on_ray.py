@@ -9,14 +9,13 @@ from uuid import UUID
 import pyarrow.parquet as pq
 import pytest
 
-from tests.support.app.batch_predictions import platform, spine, version
+from tests.support.app.batch_predictions import platform, predict, spine, version
 from tests.support.training.learnable_flights import flights_library, flights_plan
 from tondo.app.data.features.service import large_work
 from tondo.app.data.features.service.ingest import ingest_source
 from tondo.app.data.features.service.retrieval import JoinOptions, join
 from tondo.app.installation.cluster import Cluster, write_cluster
 from tondo.app.installation.compose import Platform
-from tondo.app.models.registry.service.batch_predictions import predict_rows
 from tondo.features.offline import outputs
 from tondo.features.system.storage import Storage
 from tondo.training.gallery import ModelVersion
@@ -45,7 +44,7 @@ def test_a_cluster_does_what_one_process_does(
     def made(name: str) -> list[Path]:
         joined, scored = (tmp_path / f"{name}-{part}.parquet" for part in ("joined", "scored"))
         join(platform, flights_plan(), JoinOptions(rows, "event_time"), joined, advance)
-        predict_rows(platform, version, str(rows), str(scored), "event_time", "run-1", advance)
+        predict(platform, version, rows, scored, advance=advance)
         return [joined, scored]
 
     here = made("here")

@@ -29,8 +29,10 @@ CHORE_KINDS = (
     "online-repair",
     "materialize",
     "monitor",
+    "predict",
     "rollout",
     "snapshot",
+    "step",
 )
 """The platform's background job kinds. Their job ids have the form ``KIND-SUBJECT``."""
 RESERVED_METADATA_KEYS = frozenset({_CHORE_KEY, PARENT_METADATA_KEY, "job_submission_id"})

@@ -17,11 +17,13 @@ if TYPE_CHECKING:
         RolloutCheckScheduler,
         close_lost_runs,
     )
-    from .service.refresh_schedules import DERIVED_TABLES, RefreshScheduler
+    from .service.prediction_schedules import PredictionScheduler
+    from .service.refresh_schedules import DERIVED_TABLES, STEPS, RefreshScheduler
     from .service.repair_scheduler import RepairScheduler
     from .service.rule_events import AuditedRegistry
     from .service.rules import create_rule_engine
     from .service.schedules import TrainingScheduler
+    from .service.step_job import RaySteps
     from .service.training_retries import TrainingRetries
 else:
     __getattr__, __dir__ = lazy_exports(__name__)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from tondo.app.access.roles import Role
 from tondo.app.errors import usage
@@ -22,7 +22,7 @@ class Backfill(Request):
     """A backfill request."""
 
     span: Annotated[str, doc("A time range as `FROM/UNTIL`, or one UTC day.")]
-    dry_run: Annotated[bool, doc("List the scheduled times without training.")] = True
+    dry_run: Annotated[bool, doc("List the scheduled times without running them.")] = True
 
 
 @operation("POST", "/schedules/{schedule}/backfill", Role.OWNER, python="backfill(schedule, span)")
@@ -32,9 +32,11 @@ def backfill(
     request: Backfill,
     advance: ProgressCallback,
 ) -> ScheduleBackfillResult:
-    """Trains a model for each past occurrence of a schedule, in order."""
+    """Trains or predicts for each past occurrence of a schedule, in order."""
     with usage():
         plan = plan_backfill(platform, schedule, parse_time_range(request.span))
     scheduled_times = [format_time(timestamp) for timestamp in plan.times]
-    runs = [] if request.dry_run else [plan.train(timestamp, advance) for timestamp in plan.times]
-    return {"family": plan.spec.family, "times": scheduled_times, "runs": runs}
+    runs = [] if request.dry_run else [plan.run(timestamp, advance) for timestamp in plan.times]
+    action: Literal["predict", "train"] = "predict" if plan.spec.predict else "train"
+    family = plan.spec.family or plan.spec.predict
+    return {"family": family, "action": action, "times": scheduled_times, "runs": runs}

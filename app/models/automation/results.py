@@ -1,6 +1,6 @@
 """Result types for schedule operations. Timestamps are RFC 3339 in UTC."""
 
-from typing import TypedDict
+from typing import Literal, TypedDict
 
 
 class ScheduleBackfillRun(TypedDict):
@@ -16,5 +16,6 @@ class ScheduleBackfillResult(TypedDict):
     """A backfill's scheduled times and runs; ``runs`` is empty in a dry run."""
 
     family: str
+    action: Literal["predict", "train"]
     times: list[str]
     runs: list[ScheduleBackfillRun]

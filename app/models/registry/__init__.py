@@ -1,4 +1,4 @@
-"""Model versions: promotion, comparison, import, export, pruning and batch predictions."""
+"""Model versions: promotion, comparison, import, export and pruning."""
 
 from typing import TYPE_CHECKING
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
@@ -20,13 +19,10 @@ from tondo.features.findings.results import with_findings
 from tondo.features.system.privacy import write_private_text
 
 if TYPE_CHECKING:
-    import pyarrow as pa
-
     from tondo.app.client.methods import (
         ImportModelOptions,
         PromoteOptions,
         ReportOptions,
-        WritePredictionsOptions,
     )
     from tondo.app.models.registry.results import (
         ExportedModel,
@@ -67,28 +63,6 @@ class ModelMethods(Client):
         return as_result(
             self._promote(version["family"], alias, version["version"], reason, **options)
         )
-
-    @with_options_of("write_predictions")
-    def predict_rows(
-        self, reference: VersionLike, rows: Any = None, **options: Unpack[WritePredictionsOptions]
-    ) -> pa.Table:
-        """Runs batch prediction, using the feature values as of each row's ``time``.
-
-        For a forecast, that is the time that the row is for, and ``made_at`` is added.
-
-        Args:
-            rows: A file or table. Without it, a model with ``Spine(every=…)`` scores all entities
-                that are active ``at`` a time.
-        """
-        from tondo.app.client.arrow_tables import with_added_columns
-
-        with self._transport.scratch_directory() as folder:
-            return with_added_columns(
-                rows,
-                folder / "predicted.arrow",
-                partial(self.write_predictions, reference, **options),
-                may_drop_rows=options.get("k") is not None,
-            )
 
     @with_options_of("_report")
     def write_report(

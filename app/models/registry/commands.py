@@ -436,32 +436,6 @@ def _format_export(result: ExportedModel, out: Path) -> str:
     return "\n".join([*table, f"{saved} To serve it:", f"tondo serve {arguments}"])
 
 
-@app.command()
-@with_options("write_predictions")
-def predict(
-    reference: VersionArgument,
-    out: Annotated[
-        str, typer.Option(metavar="FILE|lake.TABLE", help="Where to write the predictions.")
-    ],
-    spine: Annotated[
-        str | None,
-        typer.Option(
-            metavar="FILE|lake.TABLE",
-            help="Input rows with keys, request fields and timestamps. For a model with "
-            "Spine(every=…), defaults to all active entities.",
-        ),
-    ] = None,
-    output: OutputOption = Output.table,
-    **options: Any,
-) -> None:
-    """Run batch prediction with point-in-time features."""
-    result = current_client().write_predictions(reference, spine, out, **options)
-    version = f"{result['family']}:{result['version']}"
-    target = result["out"] if out.startswith("lake.") else out  # a table's name may have a prefix
-    text = f"{result['rows']:,} rows scored by {version}, saved to {target} (run {result['run']})"
-    show_result(result, output, lambda: text)
-
-
 def _model_columns(rows: Sequence[ListedModel]) -> Columns[ListedModel]:
     """Returns the table columns, including PRUNED only if any version was pruned."""
     pruned_column: Columns[ListedModel] = {"PRUNED": lambda row: format_short_time(row["prunedAt"])}

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated
 
 from pydantic import Field
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
-from tondo.app.catalog.model_versions import check_family, find_version, find_version_to_use
-from tondo.app.errors import BadInput
+from tondo.app.catalog.model_versions import check_family, find_version
 from tondo.app.installation.compose import Platform
 from tondo.app.models.registry.results import (
     AliasAtTime,
-    BatchPredictionResult,
     ComparedModelMetric,
     CompressionResult,
     ExportedModel,
@@ -30,7 +28,6 @@ from tondo.app.models.registry.results import (
     RebuiltModel,
 )
 from tondo.app.models.registry.service import versions as models
-from tondo.app.models.registry.service.batch_predictions import predict_rows as predict_in_batches
 from tondo.app.models.registry.service.compressing import compress as compress_version
 from tondo.app.models.registry.service.differences import measure_difference
 from tondo.app.models.registry.service.exchange import export_version, import_file
@@ -39,7 +36,7 @@ from tondo.app.models.registry.service.pruning import plan_pruning, prune
 from tondo.app.models.registry.service.rebuild import rebuild as rebuild_version
 from tondo.app.models.registry.service.versions import search as search_versions
 from tondo.app.models.registry.service.versions import version_lineage as lineage_of
-from tondo.app.models.runs import RunRequest, TrainingResult, new_run_id, unpack_project
+from tondo.app.models.runs import RunRequest, TrainingResult, unpack_project
 from tondo.app.operations.code_permission import authorize_code_upload
 from tondo.app.operations.declaring import NewFile, Page, Scope, file_field, operation
 from tondo.app.operations.fields import (
@@ -60,7 +57,6 @@ from tondo.app.operations.reading import (
     name_data,
     returns_data,
 )
-from tondo.app.operations.requests import FormatField, OutputType, Written
 from tondo.app.times import parse_as_of, parse_time
 from tondo.features.durations import parse_duration
 from tondo.features.system.progress import ProgressCallback
@@ -92,33 +88,6 @@ class Pruning(Request):
     keep: Annotated[int, doc("The number of newest versions to keep in each family.", ge=1)] = 10
     older_than: Annotated[Duration, doc("Only prune versions older than this.")] = "90d"
     dry_run: Annotated[bool, doc("Only report what would be deleted.")] = True
-
-
-class Prediction(Request):
-    """A batch prediction request."""
-
-    rows: str = file_field(
-        "", description="The rows to score. Default: all active entities, with `Spine(every=…)`."
-    )
-    at: Annotated[
-        Time, doc("When to score the active entities. Default: now, or the end of older data.")
-    ] = ""
-    written: FormatField = Written()
-    time: Annotated[str, doc("The rows' time column."), Option(metavar="COLUMN")] = "event_time"
-    part: Annotated[
-        Literal["", "query", "item"], doc("Return this tower's embeddings instead of predictions.")
-    ] = ""
-    run: Annotated[str, doc("The ID of this prediction run.")] = ""
-    type: OutputType = "parquet"
-    k: Annotated[
-        int | None,
-        doc(
-            "For a model with candidates, how many items to return for each user, each with its "
-            "`rank` from 1. Without rows, the default is 10.",
-            ge=1,
-        ),
-        Option("--k -k"),
-    ] = None
 
 
 class Compression(Request):
@@ -336,50 +305,6 @@ def report(
     """Returns a version's evaluation report as HTML."""
     version = platform.find_version(reference)
     return Page(models.render_evaluation_page(platform, version, Costs(false_alarm, miss)))
-
-
-@operation(
-    "POST",
-    "/models/{reference}/predictions",
-    Role.VIEWER,
-    changes=False,
-    python="write_predictions(reference, rows, out)",
-)
-@returns_data("predict")
-def predict_rows(
-    platform: Platform,
-    who: Identity,
-    reference: Version,
-    request: Prediction,
-    advance: ProgressCallback,
-    out: NewFile,
-) -> BatchPredictionResult:
-    """Writes batch predictions to a file, using point-in-time features."""
-    from tondo.app.models.registry.service.active_entities import select_active_entities
-
-    if request.rows and request.at:
-        raise BadInput(
-            "--at does not apply to input rows, which have their own timestamps",
-            f"Remove --at, and put the time in the rows' column {request.time!r}.",
-        )
-    with platform.catalog() as catalog, platform.gallery() as gallery:
-        version = find_version_to_use(catalog, gallery, reference)
-    at = parse_time(request.at) if request.at else None
-    result = predict_in_batches(
-        platform,
-        version,
-        request.rows or select_active_entities(platform, who, version, at),
-        out,
-        request.time,
-        request.run or new_run_id(version.family),
-        advance,
-        request.written.format,
-        request.part,
-        who.project,
-        request.k,
-    )
-    name_data(platform, version.name, f"rows={result['rows']}")
-    return result
 
 
 @operation("POST", "/models/{reference}/rebuild", Role.DEVELOPER, python="rebuild(reference)")

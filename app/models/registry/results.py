@@ -236,19 +236,6 @@ class ModelPruningResult(TypedDict):
     freed: NotRequired[int]
 
 
-class BatchPredictionResult(TypedDict):
-    """The output location, model version and table snapshots of a batch prediction."""
-
-    out: str
-    rows: int
-    family: str
-    version: int
-    digest: str
-    run: str
-    snapshots: dict[str, int]
-    findings: list[FindingData]
-
-
 class RebuiltModel(TypedDict):
     """The result of a rebuild. ``restored`` is true if a missing package was restored."""
 

@@ -80,6 +80,7 @@ def quality(
     names = list(dict.fromkeys(name for row in scores["versions"] for name in row["metrics"]))
     columns: dict[str, Callable[[VersionQuality], object]] = {
         "VERSION": lambda row: row["version"],
+        "TABLE": lambda row: row.get("table"),
         "FROM": lambda row: format_short_time(row["from"]),
         "PREDICTIONS": lambda row: row["predictions"],
         "SAMPLED": lambda row: row.get("sampled", row["predictions"]),
@@ -88,6 +89,8 @@ def quality(
         "COMPLETE BY": lambda row: format_short_time(row["pending"]["last"]),
         **{name.upper(): _metric_getter(name) for name in names},
     }
+    if not any("table" in row for row in scores["versions"]):
+        del columns["TABLE"]
     if not any("sampled" in row for row in scores["versions"]):
         del columns["SAMPLED"]
     if not any("pending" in row and row["pending"]["count"] for row in scores["versions"]):

@@ -72,6 +72,8 @@ _EXTRA_COLUMNS: Mapping[str, Columns[Any]] = {
     "Schedule": {
         "NEXT": lambda d: format_short_time(d["status"].get("next")),
         "LAST RUN": lambda d: d["status"].get("lastResult"),
+        "AFTER": lambda d: ", ".join(d["status"].get("after", ())) or None,
+        "WAITS FOR": lambda d: ", ".join(d["status"].get("waitsFor", ())) or None,
     }
 }
 

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
         stored_model_file,
     )
     from .service.references import (
+        CAPTURED,
         FUNCTION,
         CodeReference,
         bundle_digests,

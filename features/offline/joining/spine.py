@@ -58,7 +58,7 @@ def spine_parts(
     types = spine_types(plan, time_column)
     if isinstance(spine, pa.Table):
         _check_columns(spine.column_names, types, time_column)
-        yield from _repartition([spine])
+        yield from repartition([spine])
         return
     matching_fields = {n: t for view in plan.views for n, t in view.matching_fields.items()}
     files, all_types = list_data_files([spine]), matching_fields | plan.optional_columns | types
@@ -91,7 +91,7 @@ def spine_parts(
             yield pa.table(columns)
 
     with without_source_hints():
-        yield from _repartition(typed_tables())
+        yield from repartition(typed_tables())
 
 
 def _has_rows(rows: MultiFileTable) -> bool:
@@ -103,15 +103,16 @@ def _has_type(values: pa.ChunkedArray, dtype: DType) -> bool:
     return to_logical_type(values.type)[0] in (dtype, None)
 
 
-def _repartition(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
+def repartition(tables: Iterable[pa.Table], size: int = 0) -> Iterator[pa.Table]:
     """Yields the rows in equal-sized parts, or one empty part if there are no rows."""
+    size = size or PART_ROWS
     pending_rows: pa.Table | None = None
     has_yielded = False
     for table in tables:
         pending_rows = table if pending_rows is None else pa.concat_tables([pending_rows, table])
-        while pending_rows.num_rows >= PART_ROWS:
-            yield pending_rows.slice(0, PART_ROWS).combine_chunks()
-            pending_rows, has_yielded = pending_rows.slice(PART_ROWS), True
+        while pending_rows.num_rows >= size:
+            yield pending_rows.slice(0, size).combine_chunks()
+            pending_rows, has_yielded = pending_rows.slice(size), True
     if pending_rows is not None and (pending_rows.num_rows or not has_yielded):
         yield pending_rows.combine_chunks()
 

@@ -13,9 +13,18 @@ from tests.support.training.made_packages import FAMILY, store
 from tests.unit.conftest import times
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
+from tondo.app.models.batch.service.batch import Batch
+from tondo.app.models.batch.service.predicting import (
+    output_project,
+    readable_table,
+    write_file,
+    write_table,
+)
+from tondo.app.operations.declaring import local_identity
 from tondo.features.durations import HOUR, MINUTE
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.testing import ManualClock
+from tondo.features.values.naming import names_lake_table
 from tondo.training.gallery import ModelVersion
 from tondo.training.package.answer import Answer
 
@@ -64,3 +73,16 @@ def version(platform: Platform, tmp_path: Path, request: Any) -> ModelVersion:
 def spine(q: int = Q) -> pa.Table:
     """The rows with their time."""
     return pa.Table.from_pylist(ROWS).append_column("event_time", times([q] * len(ROWS)))
+
+
+def predict(
+    platform, version, rows, out, run="run-1", project="", advance=lambda *_: None, **options
+):
+    """Scores a file or a table into a file or a table."""
+    project = output_project(platform, project, version.family)
+    if names_lake_table(str(rows)):
+        rows = readable_table(platform, local_identity(), project, rows)
+    batch = Batch(version, rows if names_lake_table(str(rows)) else Path(rows), run, **options)
+    if names_lake_table(str(out)):
+        return write_table(platform, batch, out, project, advance)
+    return write_file(platform, batch, Path(out), advance)

@@ -19,6 +19,7 @@ from tondo.app.data.features.operations import loading as loading_operations
 from tondo.app.data.streams import operations as stream_operations
 from tondo.app.governance.keys import operations as key_operations
 from tondo.app.models.automation import operations as automation_operations
+from tondo.app.models.batch import operations as batch_operations
 from tondo.app.models.registry import operations as model_operations
 from tondo.app.models.runs import operations as run_operations
 from tondo.app.monitoring.alerts import operations as alert_operations
@@ -181,6 +182,12 @@ def _models(target: Target, exported: Path) -> list[Change]:
             {"reference": version, "request": {}},
             lambda remote: remote.compress(version),
             f"models compress {version}",
+        ),
+        Change(
+            batch_operations.predict_into_table,
+            {"reference": version, "request": {"table": "lake.orders", "into": "lake.scores"}},
+            lambda remote: remote.write_predictions(version, "lake.orders", "lake.scores"),
+            f"models predict {version} --spine lake.orders --out lake.scores",
         ),
         Change(
             model_operations.import_model,

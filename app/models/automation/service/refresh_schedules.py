@@ -1,4 +1,4 @@
-"""Materializes views and derives tables on schedule, and records the outcomes."""
+"""Materializes views, derives tables and calls functions on schedule, and records the outcomes."""
 
 from __future__ import annotations
 
@@ -8,12 +8,14 @@ from typing import Any, Protocol
 
 from tondo.app.catalog.automation_rights import check_running_automation
 from tondo.app.catalog.cron import occurrences_after
+from tondo.app.catalog.derivations import derived_sources
 from tondo.app.catalog.resources import Status, StatusCondition, StoredResource
 from tondo.app.catalog.run_phases import FAILED, SUCCEEDED
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.installation.jobs.outcomes import JobOutcome
+from tondo.app.models.automation.policy.order import take_turn
 from tondo.app.models.automation.policy.schedules import (
     NotDue,
     ScheduleDecision,
@@ -21,9 +23,11 @@ from tondo.app.models.automation.policy.schedules import (
     decide_by_backlog,
     decide_by_time,
 )
+from tondo.app.models.automation.service.order import earlier_schedules
 from tondo.app.models.automation.service.schedules import build_error_status, next_due_time
 from tondo.app.retries import backoff_delay
 from tondo.app.times import format_time, parse_time
+from tondo.features.definitions.sources import Source
 from tondo.features.durations import HOUR, MINUTE
 from tondo.features.system.clock import Clock
 
@@ -35,11 +39,21 @@ class RefreshKind:
     field: str
     activity: str
     busy_reason: str
-    destination: str
+    success: str
 
 
-VIEWS = RefreshKind("view", "Materializing", "another view is being materialized", "online store")
-DERIVED_TABLES = RefreshKind("source", "Deriving", "another table is being derived", "lake")
+VIEWS = RefreshKind(
+    "view",
+    "Materializing",
+    "another view is being materialized",
+    "{} is up to date in the online store",
+)
+DERIVED_TABLES = RefreshKind(
+    "source", "Deriving", "another table is being derived", "{} is up to date in the lake"
+)
+STEPS = RefreshKind(
+    "run", "Running", "its last job has only just ended", "the function has returned"
+)
 
 
 class RefreshRunner(Protocol):
@@ -91,37 +105,47 @@ class RefreshScheduler:
                 raise
             return ""  # a table that cannot be watched must not prevent a run that is due
 
+    def _is_awaited(self, name: str) -> bool:
+        """Whether a prediction waits for a table, as it does if a load came after its schedule."""
+        schedules = self.catalog.list("Schedule")
+        awaited = {each for s in schedules for each in s.status.detail.get("waitsFor", ())}
+        stored = self.catalog.find("Source", name) if awaited else None
+        source = stored and stored.resource.definition
+        sources = derived_sources([source]) if isinstance(source, Source) else ()
+        return any(f"Source/{each.name}" in awaited for each in sources)
+
     def _reconcile(self, schedule: StoredResource) -> bool:
         spec, now = ScheduleSpec.model_validate(schedule.resource.spec), self.clock.now()
-        name, activity = spec.view or spec.source, self.kind.activity
+        name, activity = spec.view or spec.source or schedule.resource.name, self.kind.activity
         busy_condition = schedule.status.condition(activity)
         was_busy = busy_condition is not None and busy_condition.status
         outcome = self.jobs.outcome(name) if was_busy else None
-        is_busy, last_run_condition = (
-            was_busy and outcome is None,
-            _last_run_condition(
-                schedule, f"{name} is up to date in the {self.kind.destination}", outcome
-            ),
-        )
+        is_busy = was_busy and outcome is None
+        last_run = last_run_condition(schedule, self.kind.success.format(name), outcome)
         due_at = next_due_time(schedule, spec, now)
         decision = decide_by_time(spec, due_at, f"for {name}" if is_busy else "", now)
         retry_at, retry_count = _next_retry(schedule, outcome, now)
         if isinstance(decision, NotDue) and retry_at is not None and now >= retry_at:
             decision = StartRun("the last job timed out or was interrupted")
         attempt = schedule.status.detail.get("attempt")
-        backlog = self._backlog(name, decision) if spec.new_data and not is_busy else ""
+        watches_data = spec.new_data or (bool(spec.source) and self._is_awaited(spec.source))
+        backlog = self._backlog(name, decision) if watches_data and not is_busy else ""
         backlog = backlog and f"{schedule.generation}-{backlog}"  # an edit may fix a failure
-        if isinstance(decision, NotDue) and spec.new_data and not is_busy:
+        if isinstance(decision, NotDue) and watches_data and not is_busy:
             decision = decide_by_backlog(
                 backlog,
                 attempt["backlog"] if attempt else "",
-                last_run_condition is not None and not last_run_condition.status,
+                last_run is not None and not last_run.status,
                 parse_time(attempt["at"]) + spec.cool_down if attempt else now,
                 now,
             )
-        if isinstance(decision, StartRun):
+        earlier = earlier_schedules(self.catalog, schedule.resource.name)
+        turn = take_turn(
+            schedule, earlier, decision, due_at, now, is_busy=is_busy, will_retry=bool(retry_at)
+        )
+        if isinstance(decision := turn.decision, StartRun):
             check_running_automation(self.catalog, schedule.resource)
-        flags = ["--skip-check"] if spec.skip_check else []
+        flags = [format_time(turn.due or now)] if spec.run else ["--skip-check"] * spec.skip_check
         if isinstance(decision, StartRun) and not self.jobs.start(name, *flags):
             decision = NotDue(self.kind.busy_reason)
         if isinstance(decision, StartRun):
@@ -132,13 +156,18 @@ class RefreshScheduler:
         phase = activity if is_busy else "Waiting"
         conditions = [
             StatusCondition(activity, is_busy, phase, decision.why),
-            *([last_run_condition] if last_run_condition else []),
+            *([last_run] if last_run else []),
         ]
         detail: dict[str, Any] = {
             "next": due_at and format_time(due_at),
-            "lastResult": last_run_condition and last_run_condition.reason,
+            "lastResult": last_run and last_run.reason,
+            **turn.with_decision(decision).detail(now),
         }
-        if spec.new_data and attempt:
+        if outcome and not outcome.failure:
+            detail["succeededAt"] = format_time(now)
+        elif time := schedule.status.detail.get("succeededAt"):
+            detail["succeededAt"] = time
+        if watches_data and attempt:
             detail["attempt"] = attempt
         if retry_count:
             detail |= {
@@ -153,7 +182,7 @@ class RefreshScheduler:
         return isinstance(decision, StartRun)
 
 
-def _last_run_condition(
+def last_run_condition(
     schedule: StoredResource, success_text: str, outcome: JobOutcome | None
 ) -> StatusCondition | None:
     """Builds the status condition for the last job. Pass ``outcome`` if the job just finished."""

@@ -30,6 +30,7 @@ from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
+from tondo.app.models.automation.policy.order import take_turn
 from tondo.app.models.automation.policy.schedules import (
     NotDue,
     ScheduleDecision,
@@ -39,6 +40,7 @@ from tondo.app.models.automation.policy.schedules import (
     decide_by_time,
 )
 from tondo.app.models.automation.service.external_changes import ExternalChanges
+from tondo.app.models.automation.service.order import earlier_schedules
 from tondo.app.models.runs import RunRequest, TrainingQuotas, new_run_id
 from tondo.app.times import format_time, parse_time
 from tondo.features.definitions.joined import with_joined_sources
@@ -96,6 +98,9 @@ class TrainingScheduler:
         is_cron_triggered = not isinstance(decision, NotDue)
         if isinstance(decision, NotDue) and not active_run:
             decision = self._check_changes(spec, scheduled_runs, decision, now)
+        earlier = earlier_schedules(self.catalog, schedule.resource.name)
+        turn = take_turn(schedule, earlier, decision, due_at, now, is_busy=bool(active_run))
+        decision, is_cron_triggered = turn.decision, is_cron_triggered and not turn.awaited
         if isinstance(decision, StartRun):
             check_running_automation(self.catalog, schedule.resource)
         if isinstance(decision, StartRun) and (quota_error := quotas.over(spec.family)):
@@ -110,6 +115,8 @@ class TrainingScheduler:
             past_run for past_run in scheduled_runs if past_run.status.phase not in ACTIVE_PHASES
         ]
         status = _build_status(schedule, decision, due_at, current_run, finished_runs, now)
+        order = turn.with_decision(decision).detail(now)
+        status = replace(status, detail={**status.detail, **order})
         self.catalog.set_status("Schedule", schedule.resource.name, status)
         if run is not None:
             submit_run(self.catalog, self.platform.clock, self.start, run, promote=spec.promote)
@@ -263,6 +270,10 @@ def _build_status(
         "lastRun": last_run.resource.name if last_run else None,
         "lastResult": last_run.status.phase if last_run else None,
     }
+    if last_run is not None and last_run.status.phase in (SUCCEEDED, UNCHANGED):
+        is_known = last_run.resource.name == schedule.status.detail.get("lastRun")
+        time = schedule.status.detail.get("succeededAt") if is_known else None
+        detail["succeededAt"] = time or format_time(last_run.updated_at if is_known else now)
     timestamped_conditions = tuple(
         condition.with_transition_time(schedule.status, now) for condition in conditions
     )

@@ -22,7 +22,7 @@ from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.freshness_file import read_freshness
 from tondo.app.installation.home import Home
-from tondo.app.models.registry.service.batch_features import (
+from tondo.app.models.batch import (
     frozen_view_reason,
     frozen_view_warnings,
 )

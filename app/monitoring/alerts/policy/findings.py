@@ -27,7 +27,9 @@ FAST_BURN_RATE = 14.4
 
 OutageKind = Literal["replicas", "store", "stream", "catalog", "door", "disk", "service"]
 """Alert kinds for platform component outages."""
-AutomationKind = Literal["derivation", "materialization", "repair", "training"]
+AutomationKind = Literal[
+    "derivation", "materialization", "prediction", "repair", "step", "training", "waiting"
+]
 """Alert kinds for jobs triggered by a schedule, a rule or the platform."""
 REOPEN_WINDOWS: Mapping[str, int] = {
     **dict.fromkeys(get_args(OutageKind), 10 * MINUTE),

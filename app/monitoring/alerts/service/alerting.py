@@ -38,6 +38,7 @@ from tondo.app.monitoring.alerts.service.automation_alerts import (
     job_alerts,
     refresh_alerts,
     training_alerts,
+    waiting_alerts,
 )
 from tondo.app.monitoring.alerts.service.background_check import (
     BackgroundCheck,
@@ -107,6 +108,9 @@ class Alerting:
             "training": partial(training_alerts, catalog, now),
             "materialization": partial(refresh_alerts, catalog, "materialization", now),
             "derivation": partial(refresh_alerts, catalog, "derivation", now),
+            "prediction": partial(refresh_alerts, catalog, "prediction", now),
+            "step": partial(refresh_alerts, catalog, "step", now),
+            "waiting": partial(waiting_alerts, catalog, now),
             "language": lambda: language_model_alerts(catalog.list("Adapter", "LanguageModel")),
             "follower": partial(follower_alerts, self._home, self._started_at, now),
             "region": list,  # these checks run only in the primary region

@@ -1,4 +1,4 @@
-"""Alerts for failed training runs, materializations and jobs that the platform started."""
+"""Alerts for the runs and jobs that the platform starts, when they fail or cannot start."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import NamedTuple
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.run_phases import FAILED, SUCCEEDED, UNCHANGED
 from tondo.app.catalog.run_status import is_draft_run, run_message
+from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.check_failures import Unknown
 from tondo.app.installation.home import Home
@@ -15,10 +16,19 @@ from tondo.app.installation.jobs.kinds import JOB_KINDS
 from tondo.app.installation.jobs.records import read_records
 from tondo.app.monitoring.alerts.policy.findings import Alert, AutomationKind, Finding
 from tondo.app.monitoring.quality import ACTED_CONDITION
+from tondo.app.times import parse_time
 from tondo.features.durations import MINUTE
 
 _GRACE_PERIOD = MINUTE
 """A schedule retries on every poll, so an error must last this long to raise an alert."""
+
+_SCHEDULE_KINDS = {
+    "derivation": ("source", "tondo features derive {name}"),
+    "materialization": ("view", "tondo features materialize {name}"),
+    "prediction": ("predict", "tondo why Schedule/{schedule}"),
+    "step": ("run", "ray job logs step-{schedule}"),
+}
+"""The field that a kind of schedule has, and the command that shows its error."""
 
 
 class _TrainingFailure(NamedTuple):
@@ -65,22 +75,31 @@ def training_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
 
 
 def refresh_alerts(catalog: Catalog, kind: AutomationKind, now: int) -> Iterator[Finding]:
-    """Yields an alert for each schedule of a view or derived table that failed or cannot start."""
-    field = "source" if kind == "derivation" else "view"
+    """Yields an alert for each schedule of a kind, except training, that failed or cannot start."""
+    field, command = _SCHEDULE_KINDS[kind]
     for schedule in catalog.list("Schedule"):
         if not (name := schedule.resource.spec.get(field)):
             continue
         last_run = schedule.status.condition("LastRunSucceeded")
         if last_run is not None and not last_run.status:
             text = f"the last scheduled {kind} of {name} failed: {last_run.message}"
-            hint = (
-                f"Run: tondo features derive {name}"
-                if field == "source"
-                else f"Run: tondo features materialize {name}"
-            )
+            hint = f"Run: {command.format(name=name, schedule=schedule.resource.name)}"
             yield Alert(schedule.resource.address, kind, text, hint)
         elif finding := _find_start_failure(schedule, kind, now):
             yield finding
+
+
+def waiting_alerts(catalog: Catalog, now: int) -> Iterator[Alert]:
+    """Yields an alert for each schedule whose inputs are late."""
+    for schedule in catalog.list("Schedule"):
+        detail, address = schedule.status.detail, schedule.resource.address
+        if (since := detail.get("waitingSince")) and schedule.status.phase != "Refused":
+            limit = ScheduleSpec.model_validate(schedule.resource.spec).late_after
+            if now - parse_time(since) >= limit:
+                text = f"its run has waited since {since} for {', '.join(detail['waitsFor'])}"
+                yield Alert(
+                    address, "waiting", text, detail.get("waitHint") or f"Run: tondo why {address}"
+                )
 
 
 def _failed_runs(

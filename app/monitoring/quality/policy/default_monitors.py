@@ -1,4 +1,4 @@
-"""Pure functions that plan default monitors for unmonitored deployments."""
+"""Pure functions that plan default monitors for deployments and scheduled predictions."""
 
 from __future__ import annotations
 
@@ -23,17 +23,20 @@ def default_monitor_name(deployment: str) -> str:
 
 
 def plan_monitor_changes(
-    deployments: Iterable[Resource], monitors: Sequence[StoredResource]
+    deployments: Iterable[Resource],
+    monitors: Sequence[StoredResource],
+    scoring: Iterable[Resource] = (),
 ) -> list[Put | Delete]:
     """Plans the changes needed to have one default monitor per deployed version or alias.
 
     Default monitors use the replicas' histograms, so they are cheap. A declared monitor watches the
-    champion, and replaces only the champion's default monitor.
+    champion, and replaces only the champion's default monitor. A family that is ``scoring`` a table
+    on a schedule gets one for those rows, unless one is declared.
     """
     monitored_versions = {
         (m.resource.spec["family"], CHAMPION)
         for m in monitors
-        if not is_default_monitor(m.resource)
+        if not is_default_monitor(m.resource) and m.resource.spec["rows"] != "scored"
     }
     default_monitors = {m.resource.name: m for m in monitors if is_default_monitor(m.resource)}
     used_names = {m.resource.name for m in monitors} - default_monitors.keys()
@@ -50,20 +53,22 @@ def plan_monitor_changes(
         ):
             deployment_by_version[key] = deployment
     targets = {
-        default_monitor_name(deployment.name): deployment
-        for deployment in deployment_by_version.values()
+        default_monitor_name(each.name): (each.spec["family"], "served", each.project)
+        for each in deployment_by_version.values()
     }
+    declared = (m.resource.spec for m in monitors if m.resource.name in used_names)
+    watched_families = {spec["family"] for spec in declared if spec["rows"] == "scored"}
+    for family in (each for each in scoring if each.name not in watched_families):
+        if (name := f"{family.name}.scored") not in used_names:
+            targets[name] = family.name, "scored", family.project
     changes: list[Put | Delete] = [
         Delete("Monitor", name, stored_monitor.version)
         for name, stored_monitor in default_monitors.items()
-        if name not in targets
-        or targets[name].spec["family"] != stored_monitor.resource.spec["family"]
+        if name not in targets or targets[name][0] != stored_monitor.resource.spec["family"]
     ]
-    for name, deployment in targets.items():
+    for name, (family_name, rows, project) in targets.items():
         if name not in default_monitors:
-            fields = {"family": deployment.spec["family"], "rows": "served"}
-            monitor = make(
-                "Monitor", name, fields, project=deployment.project, labels=DEFAULT_MONITOR_LABELS
-            )
+            fields = {"family": family_name, "rows": rows}
+            monitor = make("Monitor", name, fields, project=project, labels=DEFAULT_MONITOR_LABELS)
             changes.append(Put(monitor, 0))
     return changes

@@ -24,6 +24,7 @@ class VersionQuality(_Start):
     metrics. If only a random sample of the predictions was evaluated, ``sampled`` is its size, and
     ``labelled`` and ``pending`` count within it. ``pending`` needs a label with a declared delay.
     With outputs of different kinds, those after the first have metrics such as ``late.auc``.
+    ``table`` has the predictions if they are from batches.
     """
 
     version: int
@@ -34,6 +35,7 @@ class VersionQuality(_Start):
     metrics: dict[str, float | None]
     expected: dict[str, float | None]
     remark: NotRequired[str]
+    table: NotRequired[str]
 
 
 class LiveQuality(TypedDict):

@@ -1,7 +1,8 @@
 """The monitor job: compares the features in a window with a version's training data.
 
-For labeled rows, features come from the same point-in-time join that built the training set, so
-only the data can differ. For served requests, they are the values that the model received.
+For labeled and scored rows, features come from the same point-in-time join that built the
+training set, so only the data can differ. For served requests, they are the values that the model
+received.
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ from tondo.app.monitoring.quality.service.freshness import Freshness, check_fres
 from tondo.app.monitoring.quality.service.input_ledger import InputHistograms
 from tondo.app.monitoring.quality.service.labeled_rows import read_labeled_rows
 from tondo.app.monitoring.quality.service.recommenders import item_outputs
+from tondo.app.monitoring.quality.service.scored_rows import read_scored_rows, tables_of_family
 from tondo.app.monitoring.quality.service.segments import reference_rows, segment_histograms
 from tondo.app.monitoring.quality.service.served_rows import input_histograms, read_served_rows
 from tondo.app.monitoring.quality.service.training_rows import sample_training_rows
@@ -202,7 +204,10 @@ def check_drift(
         spec = MonitorSpec.model_validate(resource.spec)
         family = catalog.find("ModelFamily", spec.family)
         with platform.gallery() as gallery:
-            version, remarks = resolve_monitored_version(catalog, gallery, resource)
+            if spec.rows == "scored" and (tables := tables_of_family(platform, spec.family)):
+                version, remarks = gallery.get(spec.family, tables[-1].version), list[str]()
+            else:
+                version, remarks = resolve_monitored_version(catalog, gallery, resource)
     if not is_default_monitor(resource):  # whose results quote no values
         DataAccess(platform, project_identity(resource.project)).require_versions([version])
     package = load_package(platform.artifacts().path(version.digest), version.digest)
@@ -556,9 +561,11 @@ def _read_window(
     spec: MonitorSpec,
     window: DriftWindow,
 ) -> tuple[RowSample, str]:
-    """Returns a sample of a window's served or labeled rows, and the timestamp column's name."""
+    """Returns a sample of a window's rows, and the name of their time column."""
     if spec.rows == "served":
         return read_served_rows(platform.lake(), package, version, window), "at"
+    if spec.rows == "scored":
+        return read_scored_rows(platform, package, version, window)
     return read_labeled_rows(
         platform, spec.family, locate_plan(platform.lake(), package.plan), window
     )

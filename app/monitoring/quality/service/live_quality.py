@@ -17,6 +17,7 @@ from tondo.app.data.features import load_version_package
 from tondo.app.errors import NotFound
 from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.app.installation.stores.metadata import MetadataStores
+from tondo.app.models.batch import ScoredTable
 from tondo.app.monitoring.quality.results.quality import LiveQuality, VersionQuality
 from tondo.app.monitoring.quality.service.logged_outcomes import LoggedOutcomes, describe_outcomes
 from tondo.app.monitoring.quality.service.outcome_versions import (
@@ -29,6 +30,7 @@ from tondo.app.monitoring.quality.service.recommenders import (
     RETURNED_ITEM_METRICS,
     RETURNED_ITEMS_NOTE,
 )
+from tondo.app.monitoring.quality.service.scored_rows import sample_as_log, tables_of_family
 from tondo.app.times import format_time
 from tondo.features.definitions.library import resolve
 from tondo.features.offline.lake import Condition, Lake
@@ -85,11 +87,18 @@ def live_quality(
     max_delay, filters = resolve_within(model, within), _log_filters(platform, model, period)
     outcome_counts = Counter[str]()
     plan, lake = resolve(platform.library(), model.service), platform.lake()
-    tables, rows = prediction_tables(lake, table_name(model.family)), list[VersionQuality]()
+    # A batch has no requests, which a ranking's metrics need.
+    scored = [] if model.answer_kind == "ranking" else tables_of_family(platform, model.family)
+    tables: list[str | ScoredTable] = [*prediction_tables(lake, table_name(model.family)), *scored]
+    rows = list[VersionQuality]()
     unweighted_count = 0
     for index, table in enumerate(tables):
         on_progress("read the prediction log", 3 * index, 3 * len(tables))
-        log, counts = _sample_log_table(lake, table, model, filters, period)
+        if isinstance(table, str):
+            log, counts = _sample_log_table(lake, table, model, filters, period)
+        else:
+            bounds = [each for each in filters if each.column == "at"]
+            log, counts = sample_as_log(platform, table, bounds, period.every)
         if counts:
             on_progress("join outcomes", 3 * index + 1, 3 * len(tables))
             outcomes = log_outcomes(platform, model, plan, log, within=within, may_use_cluster=True)
@@ -99,7 +108,8 @@ def live_quality(
                     (outcomes.is_known & ~is_valid_weight(outcomes.weights)).sum()
                 )
             on_progress("measure", 3 * index + 2, 3 * len(tables))
-            rows += _measure_versions(platform, model, log, outcomes, counts, period)
+            for row in _measure_versions(platform, model, log, outcomes, counts, period):
+                rows.append(row if isinstance(table, str) else {**row, "table": table.table})
     if not rows:
         raise _no_predictions_error(model.family)
     rows.sort(key=lambda row: (row["version"], row["from"]))
@@ -110,6 +120,8 @@ def live_quality(
         "versions": rows,
     }
     notes = [RETURNED_ITEMS_NOTE] if model.candidates else []
+    if any("table" in row for row in rows):
+        notes.append("of a table, only the rows after each version's training data are measured")
     if weight := model.spine.weight_text():
         notes.append(f"the metrics weight each prediction by {weight}")
     if unweighted_count:
@@ -161,7 +173,7 @@ def _log_filters(
 def _no_predictions_error(family: str) -> NotFound:
     return NotFound(
         f"no predictions were logged for {family} in this period",
-        "Send a request first, or choose another period.",
+        "Send a request, score rows newer than its training into a table, or change the period.",
     )
 
 

@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 import orjson
 
+from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.served_models import served_models, services_by_family
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_json_atomically
 from tondo.app.monitoring.quality.policy.default_monitors import plan_monitor_changes
+from tondo.app.monitoring.quality.service.scored_rows import tables_of_family
 from tondo.app.monitoring.quality.service.served_check import latest_check
 from tondo.app.monitoring.slo import SLO_WINDOW, SloLedger
 from tondo.app.retries import backoff_delay
 from tondo.features.durations import DAY, MINUTE
+from tondo.training.gallery import read_reference
 
 _ACTOR = "platform"
 _RETRY_DELAY = 2 * MINUTE
@@ -39,7 +42,8 @@ class PeriodicChecks:
         """Syncs monitors and starts the most overdue check. Returns whether a check started."""
         deployments = self.catalog.list("Deployment")
         resources = [stored_deployment.resource for stored_deployment in deployments]
-        if changes := plan_monitor_changes(resources, self.catalog.list("Monitor")):
+        monitors = self.catalog.list("Monitor")
+        if changes := plan_monitor_changes(resources, monitors, self._scoring_families()):
             self.catalog.write(changes, _ACTOR)
         now = self.platform.clock.now()
         request_counts = SloLedger(self.platform.home.levels).recent_counts(SLO_WINDOW, now)
@@ -67,6 +71,16 @@ class PeriodicChecks:
             _attempts_path(self.platform.home, next_service), {"count": attempts + 1, "at": now}
         )
         return True
+
+    def _scoring_families(self) -> Iterator[Resource]:
+        """Yields the families with which a schedule of their own project has scored a table."""
+        for schedule in self.catalog.list("Schedule"):
+            resource, spec = schedule.resource, schedule.resource.spec
+            if spec.get("predict") and schedule.status.detail.get("succeededAt"):
+                family = self.catalog.find("ModelFamily", read_reference(spec["predict"])[0])
+                is_own = family and family.resource.project == resource.project
+                if family and is_own and tables_of_family(self.platform, family.resource.name):
+                    yield family.resource
 
 
 def count_failed_attempts(home: Home, service: str) -> int:

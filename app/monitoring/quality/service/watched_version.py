@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from tondo.app.catalog.deployment_status import progress_from_status
-from tondo.app.catalog.production import production_version
-from tondo.app.catalog.resources import Resource, StoredResource, is_default_monitor
-from tondo.app.catalog.specs import DeploymentSpec
+from tondo.app.catalog.production import production_version, served_version
+from tondo.app.catalog.resources import Resource, is_default_monitor
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
 from tondo.app.monitoring.quality.policy.default_monitors import default_monitor_name
@@ -26,7 +24,7 @@ def resolve_monitored_version(
     for deployment in catalog.list("Deployment"):
         if deployment.resource.spec["family"] == family:
             with suppress(NotFound):  # it has no version yet, so no requests either
-                served_versions[deployment.resource.name] = _served_version(gallery, deployment)
+                served_versions[deployment.resource.name] = served_version(gallery, deployment)
     version_by_monitor = {
         default_monitor_name(name): version for name, version in served_versions.items()
     }
@@ -45,9 +43,3 @@ def resolve_monitored_version(
         if other_version.version != version.version
     ]
     return version, remarks
-
-
-def _served_version(gallery: Gallery, deployment: StoredResource) -> ModelVersion:
-    spec = DeploymentSpec.model_validate(deployment.resource.spec)
-    serving_version = progress_from_status(deployment.status).serving
-    return gallery.get(spec.family, serving_version.version if serving_version else spec.reference)

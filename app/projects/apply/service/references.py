@@ -53,7 +53,12 @@ def unknown_reference_warnings(
 
 _MAX_WARNINGS = 5
 """The maximum number of detailed warnings, which are slow to compute in large projects."""
-_REFERENCED_KINDS = ("FeatureView", *{kind for kind, _ in REFERENCE_FIELDS.values()})
+_REFERENCED_KINDS = (
+    "Chain",
+    "FeatureView",
+    "Source",
+    *{kind for kind, _ in REFERENCE_FIELDS.values()},
+)
 
 
 def _reference_exists(

@@ -35,7 +35,7 @@ from tondo.features.definitions.fingerprint import fingerprint_of
 from tondo.features.user_code.locations import captured_bundle
 from tondo.serving.errors import Forbidden
 
-KINDS_WITH_CODE = (*DEFINITIONS, "ModelFamily")
+KINDS_WITH_CODE = (*DEFINITIONS, "ModelFamily", "Schedule")
 
 
 def check_resource_code(
@@ -49,7 +49,7 @@ def check_resource_code(
     code = [
         (resource, references)
         for resource in resources
-        if resource.kind in DEFINITIONS
+        if resource.kind in (*DEFINITIONS, "Schedule")
         and (references := resource_code(resource, access.is_applied_definition))
     ]
     for resource, references in code:

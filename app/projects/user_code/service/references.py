@@ -1,4 +1,4 @@
-"""Finds the code in serialized definitions: Python functions, Ray Data functions and queries."""
+"""Finds the code in serialized definitions: Python functions and queries."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from tondo.app.catalog.resources import Resource
 
-FUNCTION, RAY_DATA, QUERY, MODEL = "python_function", "captured_function", "select", "model"
-_CODE_KINDS = (FUNCTION, RAY_DATA, QUERY)
+FUNCTION, CAPTURED, QUERY, MODEL = "python_function", "captured_function", "select", "model"
+_CODE_KINDS = (FUNCTION, CAPTURED, QUERY)
 _DEFINITION_KINDS = ("view", "keyed_view", "request_view", "source", "derived_source")
 Node = Mapping[str, Any]
 
@@ -24,7 +24,7 @@ class CodeReference:
 
     @property
     def kind(self) -> str:
-        """FUNCTION, RAY_DATA, QUERY or MODEL."""
+        """FUNCTION, CAPTURED, QUERY or MODEL."""
         return str(self.node["is"])
 
     @property
@@ -61,6 +61,8 @@ def resource_code(
     if resource and resource.kind == "ModelFamily":
         code, used = resource.spec.get("code"), resource.spec.get("definition", {}).get("code", {})
         return [CodeReference({"is": MODEL, "used": used, **code})] if code else []
+    if resource and resource.kind == "Schedule":
+        return find_code(resource.spec.get("code"))
     definition = resource.spec.get("definition", {}) if resource else {}
     return find_code(list(definition.values()), skip)
 

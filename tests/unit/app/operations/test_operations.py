@@ -173,6 +173,7 @@ def test_each_operation_has_a_method_and_a_route(tondo: Tondo) -> None:
     recorder._is_adapter = lambda name: True
     recorder.rollout("a", "undo", reason="x")
     recorder.export_model("f:1", "m.tondo", features="all")
+    recorder.write_predictions("f:1", "lake.rows", "lake.scores")
     assert transport.asked == OPERATIONS.keys() - LOADING - SENDING - ANSWERING
     paths = build_app(open_platform()).openapi()["paths"]
     for each in OPERATIONS.values():

@@ -26,7 +26,7 @@ from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs import ray_jobs as jobs
 from tondo.app.installation.jobs.submitters import Submitter, submitter_variables
 from tondo.app.models.runs.service.request import RunRequest, save_run_request
-from tondo.features import BadInput, NotFound
+from tondo.features import NotFound
 
 
 @dataclass
@@ -122,13 +122,6 @@ def test_the_role_in_a_hint_is_not_refused(api: Api) -> None:
     for request in requests:
         role = re.findall(r"the (\w+) role", api.ask(viewer, *request).json()["hint"])[-1]
         assert api.ask(api.key(role), *request).status_code != 403, request
-
-
-def test_remote_predictions_into_a_table_say_what_to_do(tmp_path: Path) -> None:
-    """The name of a table is not mistaken for a file of an unknown type."""
-    remote = python_api.connect("http://127.0.0.1:1", "key")
-    with pytest.raises(BadInput, match=r"the table lake\.scores through the control API"):
-        remote.write_predictions("shop.fraud", tmp_path / "rows.csv", "lake.scores")
 
 
 @pytest.mark.thorough

@@ -75,6 +75,7 @@ from tondo.app.installation.stores.installation import Installation
 from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.models.automation import (
     DERIVED_TABLES,
+    STEPS,
     AdaptationScheduler,
     AuditedRegistry,
     BackgroundJobs,
@@ -83,6 +84,8 @@ from tondo.app.models.automation import (
     FreshnessWatch,
     MonitorScheduler,
     PeriodicTasks,
+    PredictionScheduler,
+    RaySteps,
     RefreshScheduler,
     RepairScheduler,
     RolloutCheckScheduler,
@@ -92,6 +95,7 @@ from tondo.app.models.automation import (
     close_lost_runs,
     create_rule_engine,
 )
+from tondo.app.models.batch import find_late_inputs
 from tondo.app.models.runs import check_project_quota, start, submit_unless_active
 from tondo.app.monitoring.alerts import Alerting, OutageDetector
 from tondo.app.monitoring.quality import PeriodicChecks, collect_input_histograms, consistency_gate
@@ -274,6 +278,20 @@ def _build_chores(
                     catalog, clock, RayDerivations(ray_jobs), backlogs.for_source, DERIVED_TABLES
                 ),
             ),
+            "Predict": (
+                _CHORE_INTERVAL,
+                PredictionScheduler(
+                    catalog,
+                    clock,
+                    RayPredictions(ray_jobs),
+                    partial(find_late_inputs, platform),
+                    SECOND,
+                ),
+            ),
+            "RunStep": (
+                _CHORE_INTERVAL,
+                RefreshScheduler(catalog, clock, RaySteps(platform), kind=STEPS),
+            ),
             "ReadOutcomes": (
                 _CHORE_INTERVAL,
                 partial(poll_replica_counts, platform.clock, platform.settings, ledger),
@@ -381,6 +399,24 @@ class RayDerivations:
     def outcome(self, source: str) -> JobOutcome | None:
         """Returns the outcome of a table's latest job, or None if unfinished."""
         return self.jobs.outcome("derive", source)
+
+
+@dataclass(frozen=True, slots=True)
+class RayPredictions:
+    """Runs scheduled predictions as Ray jobs, up to ``online.concurrent_loads`` at once."""
+
+    jobs: RayJobs
+
+    def start(self, schedule: str, *span: str) -> bool:
+        """Submits a job for a range of a schedule's times. Returns False if it must wait."""
+        platform = self.jobs.platform
+        command = ["runs", "backfill", _qualified_name(platform, "Schedule", schedule), *span]
+        limit = platform.settings.online.concurrent_loads
+        return self.jobs.start("predict", schedule, [*command, "--yes"], limit)
+
+    def outcome(self, schedule: str) -> JobOutcome | None:
+        """Returns the outcome of a schedule's latest job, or None if unfinished."""
+        return self.jobs.outcome("predict", schedule)
 
 
 def _qualified_name(platform: MetadataStores, kind: str, name: str) -> str:

@@ -28,6 +28,7 @@ from tondo.app.projects.apply.service.loading.source_lines import (
     resource_locations,
 )
 from tondo.app.projects.apply.service.loading.stale_modules import stale_module_warnings
+from tondo.app.projects.apply.service.loading.step_code import with_step_code
 from tondo.app.projects.apply.service.loading.unapplied import (
     BIND_DEFINITION_HINT,
     MODEL_FAMILY_KIND,
@@ -370,7 +371,7 @@ def _read_yaml(file: Path) -> list[Resource]:
         text = yaml_source(file)
     except UnicodeDecodeError as error:
         raise BadInput(f"{file} is not UTF-8: {error.reason}", "Save it as UTF-8.") from None
-    return read_yaml(text, str(file))
+    return [*map(with_step_code, read_yaml(text, str(file)))]
 
 
 def _definition_resources(

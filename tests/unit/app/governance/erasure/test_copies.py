@@ -15,6 +15,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from tests.conftest import Tondo
+from tests.support.app.batch_predictions import predict
 from tests.support.app.erasure_teams import apply, source, view
 from tests.support.app.erasure_world import NOON, held
 from tests.support.training.made_packages import put
@@ -22,7 +23,6 @@ from tondo.app.catalog.resources import make
 from tondo.app.catalog.row_origins import CREATOR_PREFIX, RowLineage, record_origin
 from tondo.app.data.features.service.retrieval import JoinOptions, create_set
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.models.registry.service.batch_predictions import predict_rows
 from tondo.app.models.runs.service.rows import RowSource
 from tondo.features import Entity, FeatureService, RequestView, col, hours
 from tondo.features.definitions.library import resolve
@@ -89,7 +89,7 @@ class World:
         """Writes the predictions of bob's model for a table to another one."""
         version = self.version(service, f"{service}__n", list(range(20)))
         out, run = out or f"{table}_{service}", secrets.token_hex(4)
-        predict_rows(self.platform, version, table, out, "at", run, ignore, project="bob")
+        predict(self.platform, version, table, out, run, "bob", time_column="at")
 
     def version(self, service: str, column: str, values: list[object]) -> ModelVersion:
         """A version of bob's model that has learned from one feature with these values."""

@@ -84,7 +84,7 @@ def test_asking_again_finds_the_same_times(cron: str, zone: str, moment: int) ->
         ({"cron": "0 0 30 2 *"}, "not a valid cron expression"),
         ({"cron": "61 3 * * *"}, "Bad minute"),
         ({"cron": "0 3 * * *", "timezone": "Mars/Base"}, "unknown time zone"),
-        ({}, "no trigger: set cron, new_data or upstream"),
+        ({}, "no trigger: set cron, new_data, upstream or after"),
         ({"view": "buying", "cron": "0 3 * * *"}, "either family"),
         ({"family": "", "view": "buying"}, "no trigger: set cron"),
         ({"family": "", "view": "buying", "promote": True}, "require family to be set"),

@@ -13,6 +13,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from tests.support.app.batch_predictions import predict
 from tests.support.training.learnable_flights import START
 from tests.unit.conftest import Exporter, times
 from tondo.app.catalog.deployment_status import ValidationVerdict, VersionCandidate
@@ -20,7 +21,6 @@ from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.data.features.service.online import materialize
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.models.registry.service.batch_predictions import predict_rows
 from tondo.app.models.registry.service.compressing import compress
 from tondo.app.monitoring.quality.service.served_check import check_consistency
 from tondo.app.serving.deployments.service.explaining import explain
@@ -271,8 +271,7 @@ def test_a_side_is_served_and_predicted_by_its_own_keys(
 
     rows = pa.table({"item_id": ITEMS, "event_time": times([Q] * len(ITEMS))})
     pq.write_table(rows, tmp_path / "rows.parquet")
-    given = str(tmp_path / "rows.parquet"), str(tmp_path / "out.parquet"), "event_time", "run"
-    predict_rows(platform, version, *given, lambda *_: None, part="item")
+    predict(platform, version, tmp_path / "rows.parquet", tmp_path / "out.parquet", part="item")
     found = pq.read_table(tmp_path / "out.parquet")
     assert found["prediction"].to_pylist() == answer["predictions"]
     assert set(found["model_version"].to_pylist()) == {1}

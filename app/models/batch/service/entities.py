@@ -1,4 +1,4 @@
-"""Selects the entities to score with a model that was trained on rows at regular times."""
+"""Selects the entities to score when a batch has no rows."""
 
 from __future__ import annotations
 
@@ -15,20 +15,31 @@ from tondo.app.data.features import check_derived_table
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.installation.stores.definitions import MetadataAndLake
+from tondo.app.models.batch.policy import Period
+from tondo.app.models.batch.service.models import BatchVersion, versions_of
 from tondo.app.operations.project_lookup import family_project
 from tondo.app.projects.apply import check_source_readable
+from tondo.features.algebra.state import NEVER
 from tondo.features.batch.timeline import format_time
+from tondo.features.definitions import periods
 from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.labels import Label
-from tondo.features.definitions.periods import Period, format_period
+from tondo.features.definitions.periods import format_period
 from tondo.features.definitions.schedule import Schedule
 from tondo.features.definitions.sources import Source
+from tondo.features.derived.side_tables import locate_plan
 from tondo.features.durations import DAY, Duration
 from tondo.features.findings import Finding
 from tondo.features.labels.coverage import measure_coverage
 from tondo.features.labels.regular_rows import regular_rows
 from tondo.features.language.aggregate_functions import count
+from tondo.features.offline.events import open_event_table
+from tondo.features.offline.freshness import newest_row
+from tondo.features.offline.joining.spine import EVENT_TIME
+from tondo.features.offline.lake import Condition
 from tondo.features.offline.training_set import staging_folder
+from tondo.features.online.freshness import LOAD_DELAY
+from tondo.features.values.dtypes import arrow_schema, to_arrow
 from tondo.features.values.naming import short_name
 from tondo.training.gallery import ModelVersion
 from tondo.training.package.python_functions import reject_functions
@@ -41,29 +52,95 @@ It is not a whole number of days, which would follow the clock changes of a zone
 
 
 @dataclass(frozen=True, slots=True)
-class ActiveEntities:
+class Entities:
     """One row per entity, with its key and the time to score it at."""
 
     rows: pa.Table
     time_column: str
+    at: int
     origin: RowLineage
     remarks: tuple[Finding, ...]
 
 
-def select_active_entities(
-    platform: MetadataAndLake, caller: Identity, version: ModelVersion, at: int | None
-) -> ActiveEntities:
-    """Selects the entities that would get a training row at ``at`` (UTC µs).
+def select_entities(
+    platform: MetadataAndLake,
+    caller: Identity,
+    model: BatchVersion,
+    at: int | None,
+    *,
+    may_be_empty: bool = False,
+) -> Entities:
+    """Selects the entities to score at ``at`` (UTC µs). Raises BadInput, NotFound or Forbidden.
 
-    The time defaults to now, or to the end of the data if that is earlier: in an old export, every
-    entity would seem to have left. Raises BadInput, NotFound or Forbidden.
+    With ``Spine(every=…)``, they are those that would get a training row. Otherwise, they are all
+    that the model's views have seen. The time defaults to now, or to the end of the data if that
+    is earlier: in an old export, every entity would seem to have left.
     """
-    if (population := version.inputs.get("population")) is None:
+    wait_for_erasures(platform.home)
+    version = versions_of(model)[0]
+    if version.inputs.get("population") is None:
+        return _known_entities(platform, caller, version, at)
+    return _active_entities(platform, caller, version, at, may_be_empty)
+
+
+def regular_time(model: BatchVersion, period: Period) -> int | None:
+    """Returns a period's last time that has the time of day of the training rows, if any."""
+    if (population := versions_of(model)[0].inputs.get("population")) is None:
+        return None
+    times = _daily(Schedule(**population["schedule"])).times(period.start + 1, period.end)
+    return int(times[-1]) if len(times) else None
+
+
+def _known_entities(
+    platform: MetadataAndLake, caller: Identity, version: ModelVersion, at: int | None
+) -> Entities:
+    lake, now = platform.lake(), platform.clock.now()
+    plan = locate_plan(lake, platform.package(version.digest).plan)
+    keys, fields = plan.required_columns
+    views = [
+        each
+        for each in plan.views
+        if {*each.key_columns} == {*keys}
+        and each.view.event_key_columns == each.view.stored_key_columns
+    ]
+    if not views or fields.keys() - keys.keys():
         raise BadInput(
-            f"{version.name} needs rows to score, because it was not trained with Spine(every=…)",
+            f"{version.name} needs rows to score, because it reads {', '.join(keys | fields)}",
             "Pass a file or table with keys and timestamps: --spine FILE, or rows= in Python.",
         )
-    wait_for_erasures(platform.home)
+    sources = [each.view.source for each in views]
+    ends = [newest_row(lake, each, now) + 1 for each in sources if not each.has_facts]
+    is_old = at is None and ends and NEVER + 1 < max(ends) < now - LOAD_DELAY
+    time = max(ends) if is_old else now if at is None else at
+    rows = arrow_schema(keys).empty_table()
+    for view, source in zip(views, sources, strict=True):
+        check_source_readable(platform, caller, source)
+        table = open_event_table(source, lake)
+        where = [Condition(source.available_at, "<", time)]
+        for batch in table.pieces(table.latest(), view.view.event_key_columns, where):
+            batch = batch.rename_columns(view.key_columns).select([*keys]).cast(rows.schema)
+            rows = pa.concat_tables([rows, batch.drop_null()]).group_by([*keys]).aggregate([])
+    rows = rows.sort_by([(key, "ascending") for key in keys])
+    times = pa.repeat(pa.scalar(time, to_arrow("time")), len(rows))
+    names = " or ".join(dict.fromkeys(each.name for each in sources))
+    note = f"Scored each entity with a row of {names} before {format_time(time)}."
+    origin = RowLineage(
+        sources[0].table,
+        dict(zip(views[0].key_columns, views[0].view.event_key_columns, strict=True)),
+        version.family,
+    )
+    remarks = (Finding("row-selection", note),)
+    return Entities(rows.append_column(EVENT_TIME, times), EVENT_TIME, time, origin, remarks)
+
+
+def _active_entities(
+    platform: MetadataAndLake,
+    caller: Identity,
+    version: ModelVersion,
+    at: int | None,
+    may_be_empty: bool,
+) -> Entities:
+    population = version.inputs["population"]
     open_source, lake = partial(_open_source, platform, caller, version), platform.lake()
     source = dated_source = open_source(population["source"], population["table"])
     schedule, now = Schedule(**population["schedule"]), platform.clock.now()
@@ -100,7 +177,7 @@ def select_active_entities(
     rows = rows.filter(pc.equal(rows[time_column].cast(pa.int64()), time))
     period = f"in the {format_period(schedule.active_within)} " if schedule.active_within else ""
     condition = f"an event of {source.name} {period}before {format_time(time)}"
-    if not rows.num_rows:
+    if not (rows.num_rows or may_be_empty):
         span = f"{format_time(coverage.start)} and {format_time(end)}"
         raise BadInput(f"no entity has {condition}", f"Set --at to a time between {span}.")
     remarks = [Finding("row-selection", f"Scored each entity with {condition}.")]
@@ -116,14 +193,18 @@ def select_active_entities(
             )
         )
     origin = RowLineage(source.table, {key: key for key in keys}, version.family)
-    return ActiveEntities(rows, time_column, origin, tuple(remarks))
+    return Entities(rows, time_column, time, origin, tuple(remarks))
 
 
 def _end_of_data(schedule: Schedule, last_event: int) -> int:
     """Returns the first time after the last event that has the training rows' time of day."""
-    step = min(Period.of(schedule.every).longest, int(DAY))
-    times = replace(schedule, every=Duration(step)).times(last_event + 1, last_event + 3 * step)
-    return int(times[0])
+    return int(_daily(schedule).times(last_event + 1, last_event + 3 * DAY)[0])
+
+
+def _daily(schedule: Schedule) -> Schedule:
+    """Returns a schedule with the same times of day, and at least one on every day."""
+    step = min(periods.Period.of(schedule.every).longest, int(DAY))
+    return replace(schedule, every=Duration(step))
 
 
 def _open_source(

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from tests.support.app.batch_predictions import CLASSES, NOON, ROWS, Q, spine
+from tests.support.app.batch_predictions import CLASSES, NOON, ROWS, Q, predict, spine
 from tests.support.app.batch_predictions import platform as platform
 from tests.support.app.batch_predictions import version as version
 from tests.support.findings.texts import finding_texts
@@ -24,7 +23,6 @@ from tondo.app.errors import BadInput, Conflict
 from tondo.app.governance.audit.service.log import list_changes
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import resolve_batch_table
-from tondo.app.models.registry.service.batch_predictions import predict_rows
 from tondo.features import Source
 from tondo.serving.batch import OUTPUT_COLUMNS
 from tondo.serving.models.desired import DesiredModel
@@ -34,23 +32,12 @@ from tondo.training.gallery import ModelVersion
 from tondo.training.package.answer import PREDICTED_CLASS
 
 
-def predicted(
-    platform: Platform, version: ModelVersion, spine: Any, out: Any, project: str = ""
-) -> dict[str, Any]:
-    """One batch."""
-    return predict_rows(
-        *(platform, version, str(spine), str(out), "event_time", "run-1"),
-        lambda *_: None,
-        project=project,
-    )
-
-
 def test_a_batch_gives_what_online_answers(
     platform: Platform, version: ModelVersion, tmp_path: Path
 ) -> None:
     """Every row has the score of a request at its time, its own columns, and who scored it."""
     pq.write_table(spine(), tmp_path / "rows.parquet", row_group_size=2)
-    done = predicted(platform, version, tmp_path / "rows.parquet", tmp_path / "out.parquet")
+    done = predict(platform, version, tmp_path / "rows.parquet", tmp_path / "out.parquet")
     found = pq.read_table(tmp_path / "out.parquet")
     added = [name for name in found.column_names if name != PREDICTED_CLASS]
     assert (done["rows"], added) == (5, [*spine().column_names, *OUTPUT_COLUMNS])
@@ -71,7 +58,7 @@ def test_a_batch_gives_what_online_answers(
 @pytest.mark.parametrize("version", [CLASSES], indirect=True)
 def test_k_needs_a_model_with_candidates(platform: Platform, version: ModelVersion) -> None:
     with pytest.raises(BadInput, match="has no candidates"):
-        predict_rows(platform, version, "a.csv", "b.csv", "at", "run-1", lambda *_: None, k=3)
+        predict(platform, version, "a.csv", "b.csv", k=3)
 
 
 @pytest.mark.parametrize("version", [CLASSES], indirect=True)
@@ -79,9 +66,9 @@ def test_a_batch_reads_and_writes_the_lake_once(platform: Platform, version: Mod
     """Rows of a table become rows of another; a run that is repeated adds nothing."""
     lake = platform.lake()
     create_table(lake, "lake.asked", spine())
-    predicted(platform, version, "lake.asked", "lake.answers")
-    with pytest.raises(Conflict, match="already contains predictions from run run-1"):
-        predicted(platform, version, "lake.asked", "lake.answers")
+    predict(platform, version, "lake.asked", "lake.answers")
+    for run in ("run-1", "run-2"):
+        assert predict(platform, version, "lake.asked", "lake.answers", run)["rows"] == 0
     assert lake.scan("lake.answers").num_rows == 5
 
 
@@ -93,9 +80,9 @@ def test_predictions_in_the_lake_count_towards_the_quota(
     create_table(platform.lake(), "lake.asked", spine())
     with platform.catalog_writer("a test") as catalog:
         catalog.write([Put(make("Quota", "teams", {"given": "*", "rows_per_day": 9}), 0)])
-    predicted(platform, version, "lake.asked", "lake.answers")
+    predict(platform, version, "lake.asked", "lake.answers")
     with pytest.raises(Conflict, match="received 5 of 9 rows"):
-        predicted(platform, version, "lake.asked", "lake.more")
+        predict(platform, version, "lake.asked", "lake.more")
     assert "lake.more" not in platform.lake().tables()
 
 
@@ -107,7 +94,7 @@ def test_a_column_that_is_taken_is_said_before_anything_is_written(
     rows = spine().append_column("prediction", pa.nulls(5, pa.float64()))
     pq.write_table(rows, tmp_path / "rows.parquet")
     with pytest.raises(BadInput, match="input column 'prediction' conflicts"):
-        predicted(platform, version, tmp_path / "rows.parquet", tmp_path / "out.parquet")
+        predict(platform, version, tmp_path / "rows.parquet", tmp_path / "out.parquet")
     assert not (tmp_path / "out.parquet").exists()
 
 
@@ -125,21 +112,23 @@ def test_predictions_go_only_to_tables_of_their_project(
         resources.append(replace(source, project="shop" if "shop" in name else "bob"))
     with platform.catalog_writer("a test") as catalog:
         catalog.write([Put(each, 0) for each in resources])
-    predicted(platform, version, "lake.asked", "lake.batch", "bob")
+    predict(platform, version, "lake.asked", "lake.batch", project="bob")
     lake = platform.lake()
     for table in ("lake.loans_dead_letters", table_name(FAMILY)):
         with pytest.raises(Conflict, match="is reserved"):
-            predicted(platform, version, "lake.asked", table, "bob" if "loans" in table else "")
+            predict(
+                platform, version, "lake.asked", table, project="bob" if "loans" in table else ""
+            )
     for name in ("loans", "batch", "scores", "bob.new"):
-        done = predicted(platform, version, "lake.asked", f"lake.{name}", "shop")
+        done = predict(platform, version, "lake.asked", f"lake.{name}", project="shop")
         assert done["out"] == ("lake.bob.shop.new" if "." in name else f"lake.shop.{name}")
         assert finding_texts(done) == [f"In project shop, lake.{name} is stored as {done['out']}."]
-    with pytest.raises(Conflict, match=r"lake\.shop\.batch already contains predictions"):
-        predicted(platform, version, "lake.asked", "lake.batch")
+    again = predict(platform, version, "lake.asked", "lake.batch")
+    assert (again["out"], again["rows"]) == ("lake.shop.batch", 0)
     assert lake.describe("lake.batch").rows == 5
     assert resolve_batch_table(platform, "shop", "lake.batch") == "lake.shop.batch"
     entries = [each for each in list_changes(platform) if each["action"].startswith("predict")]
-    outcomes = ["done", "failed", "failed", *["done"] * 4, "failed"]
+    outcomes = ["done", "failed", "failed", *["done"] * 5]
     assert [each["outcome"] for each in entries] == outcomes
 
 
@@ -157,5 +146,5 @@ def test_a_source_gets_no_predictions_without_its_times(
         with platform.catalog_writer("a test") as catalog:
             catalog.write([Put(source, 0)])
         with pytest.raises(BadInput, match=f"'{column}'; {missing} of 5 rows are missing it"):
-            predicted(platform, version, "lake.asked", f"lake.{column}")
+            predict(platform, version, "lake.asked", f"lake.{column}")
         assert f"lake.{column}" not in platform.tables()

@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.errors import BadInput
-from tondo.app.models.registry.service.batch_features import BatchJoin, read_row_groups
+from tondo.app.models.batch.service.features import BatchJoin, read_row_groups
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.join import spine_column
 from tondo.features.definitions.plan import ServicePlan
