@@ -39,7 +39,7 @@ from tondo.serving.inputs.policy import NO_POLICIES, Policies, ServingPolicy
 from tondo.serving.lease import Lease
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.models.cache import ModelCache, load_within_deadline
-from tondo.serving.models.chain import CHAIN, Chain, ChainRun
+from tondo.serving.models.chain import CHAIN, Chain, ChainPart, ChainRun
 from tondo.serving.models.desired import DesiredModel, NeedsThread, NotLoaded
 from tondo.serving.models.fallback import (
     FallbackPrediction,
@@ -225,15 +225,17 @@ class Predictor:
         """Runs a chain against a consistent snapshot of its models."""
         chain = Chain.from_data(policy.chain or {})
         snapshot = self._snapshot(self._loaded, self._retained_models, may_wait=self.may_wait)
-        # Look up all parts first, so that a retry after NotLoaded logs no prediction twice.
-        try:
-            shapes = {part.name: snapshot.model(part.model).plan for part in chain.parts}
-        except UnknownModel as error:  # the chain exists, and so do the deployments of its parts
-            message = f"a model in chain {policy.model!r} is not ready: {error.what}"
-            raise Unavailable(
-                message, "Run tondo status to check the model's deployment."
-            ) from None
-        run, start_ns = ChainRun(chain, request, shapes), perf_counter_ns()
+
+        def load_shape(part: ChainPart) -> RequestShape:
+            try:
+                return snapshot.model(part.model).plan
+            except UnknownModel as error:  # the chain exists, and so do its parts' deployments
+                message = f"a model in chain {policy.model!r} is not ready: {error.what}"
+                hint = "Run tondo status to check the model's deployment."
+                raise Unavailable(message, hint) from None
+
+        # Parts are loaded first, so that a retry after NotLoaded logs no prediction twice.
+        run, start_ns = ChainRun(chain, request, load_shape), perf_counter_ns()
         for part in chain.parts:
             indexes, part_request = run.build_part_request(part)
             if indexes:

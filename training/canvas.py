@@ -26,6 +26,7 @@ from tondo.training.definition.metric_names import DEFAULT_TOP_K, RANKED_KINDS, 
 from tondo.training.definition.metrics import AnyMetric, Metric
 from tondo.training.definition.naive_rules import NaiveRules
 from tondo.training.definition.networks import check_network_fields, check_output_kinds
+from tondo.training.definition.partitions import DEFAULT_MIN_ROWS, check_partition_fields
 from tondo.training.definition.segment_definitions import (
     Segments,
     column_names,
@@ -264,6 +265,9 @@ class CanvasModel:
         encodings: ``Tokens``, ``Image`` or ``Bytes`` for the module's string columns, by name.
         start_from: The version whose training continues, such as ``"@champion"``.
         requirements: The packages that training needs, such as ``lightning==2.6.6``.
+        partition_by: A key, a request field or a ``"view:feature"``. Each of its values gets a
+            model of its own, if that is better than the global model on the validation rows.
+        min_rows: The fewest training rows with which a value gets a model. Defaults to 500.
     """
 
     family: str
@@ -308,6 +312,8 @@ class CanvasModel:
     encodings: Mapping[str, Encoding] = field(default_factory=dict)
     start_from: str = ""
     requirements: tuple[str, ...] = ()
+    partition_by: str = ""
+    min_rows: int | None = None
 
     def __post_init__(self) -> None:
         set_fields(self, **service_fields(self.family, self.service, self.baselines, self.services))
@@ -370,6 +376,7 @@ class CanvasModel:
         self._check_refit_settings()
         self._check_offset()
         self._check_ranking_settings()
+        check_partition_fields(self)
         if not self.metric:
             object.__setattr__(self, "metric", self.default_metric)
         segment_expressions(self.segments)
@@ -581,6 +588,11 @@ class CanvasModel:
         return 1 if self.module else _ROUNDS_PER_REPORT
 
     @property
+    def min_partition_rows(self) -> int:
+        """The fewest training rows with which a value of ``partition_by`` gets a model."""
+        return self.min_rows or DEFAULT_MIN_ROWS
+
+    @property
     def row_keys(self) -> tuple[str, ...]:
         """The keys of the labels that the spine's table provides: all but a candidate's item."""
         return tuple(k for k in self.spine.entity_columns if not self.candidates or k != self.item)
@@ -704,8 +716,8 @@ class CanvasModel:
         """Returns a copy of the model with overrides from ``tondo train --set``.
 
         ``train_until``, ``validate_until`` and ``test_until`` move the ends of the split.
-        ``baselines`` and ``without`` are comma-separated lists. They, ``offset`` and
-        ``start_from`` can be ``none``. Any other name is a parameter of the framework.
+        ``baselines`` and ``without`` are comma-separated lists. They, ``offset``, ``start_from``
+        and ``partition_by`` can be ``none``. Any other name is a parameter of the framework.
         """
         parameters, split_ends = dict(self.parameters), dict[str, Any]()
         changes: dict[str, Any] = {}
@@ -719,6 +731,13 @@ class CanvasModel:
                 changes[name] = tuple(_parse_int(name, str(k)) for k in cutoffs)
             elif (name == "offset" and self._has_offset_setting) or name == "start_from":
                 changes[name] = ",".join(_parse_names(value))
+            elif name == "partition_by":
+                changes[name] = ",".join(_parse_names(value))
+                changes |= {} if changes[name] else {"min_rows": None}
+            elif name == "min_rows" and _parse_names(
+                settings.get("partition_by", self.partition_by)
+            ):
+                changes[name] = _parse_int(name, value)
             elif name in _FIT_SETTINGS:
                 changes[name] = value
             elif name in SPLIT_END_SETTINGS:
@@ -740,6 +759,8 @@ class CanvasModel:
         settings |= {name: value for name in _FIT_SETTINGS if (value := getattr(self, name))}
         if self.offset:
             settings["offset"] = self.offset
+        if self.partition_by:
+            settings |= {"partition_by": self.partition_by, "min_rows": self.min_partition_rows}
         if self._cutoffs:
             settings["top_k"] = ",".join(map(str, self._cutoffs))
         if self.without:

@@ -37,6 +37,7 @@ from tondo.training.package.own_code.values import (
     large_integer_columns,
     unexpanded_columns,
 )
+from tondo.training.partitions.column import with_partition_column
 from tondo.training.results import InheritedRows
 from tondo.training.rows.frame_files import Mask, read_selected_rows, read_selections
 from tondo.training.rows.groups import group_ids, retrieved_mask
@@ -68,6 +69,7 @@ class TrainingFrame:
     ``record`` contains the training set's ``id`` and the lake ``snapshots`` by table.
     If ``is_refit`` is set, the frame is being read again to refit a tested model on all rows.
     ``parent`` is the model that a warm start continues, and ``inherited`` the rows that it knows.
+    A refit has ``partition_rounds``: the tested model's partitions, with their best rounds.
     """
 
     plan: ServicePlan
@@ -76,6 +78,7 @@ class TrainingFrame:
     is_refit: bool = False
     parent: Parent | None = None
     inherited: tuple[InheritedRows, ...] = ()
+    partition_rounds: Mapping[str, int] | None = None
 
     def parent_of(self, model: CanvasModel) -> Parent | None:
         """Returns what a model continues. A baseline or a variant only shares its test rows."""
@@ -336,7 +339,7 @@ def _select_columns(
         raise BadInput(
             f"{model.family} excludes all of its columns", "Include at least one column."
         )
-    return included_columns
+    return with_partition_column(model, plan, included_columns, train_rows)
 
 
 def _max_categories(model: CanvasModel) -> int:
@@ -513,10 +516,15 @@ class TrainingRows:
 
 def write_split(path: Path, split: Split, weight: Floats | None = None) -> Path:
     """Writes a split, with the weight of each row, to a Parquet file for a trainer."""
-    rows = TrainingRows(split.matrix, split.label, split.group, weight)
+    return write_rows(path, TrainingRows(split.matrix, split.label, split.group, weight))
+
+
+def write_rows(path: Path, rows: TrainingRows) -> Path:
+    """Writes rows to a Parquet file for ``read_parts``."""
     schema = _to_table(rows.take(slice(1))).schema
     # If a custom step left these with different lengths, a part must fail instead of losing rows.
-    row_count = max(len(a) for a in (rows.matrix, rows.label, rows.group, weight) if a is not None)
+    arrays = rows.matrix, rows.label, rows.group, rows.weight
+    row_count = max(len(each) for each in arrays if each is not None)
     path.parent.mkdir(parents=True, exist_ok=True)
     # Dictionary encoding would take most of the time.
     with pq.ParquetWriter(path, schema, compression="lz4", use_dictionary=False) as writer:

@@ -143,7 +143,9 @@ def _create_stepper(stepper: Stepper) -> Stepper:
     refit_context = replace(
         context,
         model=model,
-        frame=replace(context.frame, is_refit=True),
+        frame=replace(
+            context.frame, is_refit=True, partition_rounds=held_out_fit.partition_rounds()
+        ),
         run_id=f"{context.run_id}-refit",  # checkpoints are kept by run ID
         folder=context.folder / "refit",
         report=lambda progress: context.report(replace(progress, step=f"refit {progress.step}")),

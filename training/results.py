@@ -129,3 +129,30 @@ class NaiveScore(TypedDict):
 
     rule: str
     value: float
+
+
+class PartitionResult(TypedDict):
+    """The ``model`` of one value, ``own`` or ``global``, and the ``reason`` for the latter.
+
+    ``value`` is null for all that are rare, new or missing. The scores are the primary metric.
+    ``test`` is that of the model which serves the value.
+    """
+
+    value: str | None
+    model: str
+    reason: str
+    train_rows: int
+    test_rows: int
+    validation_own: float | None
+    validation_global: float | None
+    test: float | None
+    test_global: float | None
+
+
+class PartitionResults(TypedDict):
+    """The partitions of a model, and the primary metric on all test rows with and without them."""
+
+    by: str
+    test: float | None
+    test_global: float | None
+    parts: list[PartitionResult]

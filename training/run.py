@@ -42,6 +42,7 @@ from tondo.training.package.candidates.writing import add_candidates
 from tondo.training.package.child import with_retries
 from tondo.training.package.memory import profile_package
 from tondo.training.package.validation import prepare_validation
+from tondo.training.partitions.report import measure_partitions, partition_notes
 from tondo.training.progress import Progress, ProgressReporter, ignore_progress
 from tondo.training.provenance import library_versions
 from tondo.training.refit import Refit, refit_notes, refit_on_all_rows, refit_problem, refit_record
@@ -262,6 +263,8 @@ def _evaluate(
     comparison, naive, defect = verdict.comparison, verdict.naive, ""
     evaluation, measurements, popularity = _measure(stepper, joined_segments, inputs.recommender)
     notes = _warm_start_notes(context, dataset) + _notes(model, inputs, dataset, refit, comparison)
+    partitions = measure_partitions(model, dataset, package, fitted_model.partitions)
+    notes += partition_notes(model, partitions)
     stepper.remarks.extend(_unused_parent_remarks(context, fitted_model))
     if refit:
         defect, package = refit_problem(model, dataset, package, refit.package), refit.package
@@ -286,6 +289,7 @@ def _evaluate(
         popularity,
         [*notes, *context.frame.record.get("notes", ())],
         naive,
+        partitions,
     )
     write_numbers(inputs.folder / _PAGE_DATA_FILE, page_data)
     draft = _build_draft(context, inputs, dataset, fitted_model, package, resident_bytes)

@@ -41,7 +41,9 @@ from tondo.training.package.map_inputs import (
 )
 from tondo.training.package.output_matching import OutputOptions
 from tondo.training.package.package import compiler_for
-from tondo.training.package.runtimes import open_runtime, temporary_model
+from tondo.training.package.writer import open_unpackaged
+from tondo.training.partitions.column import added_column_name
+from tondo.training.partitions.selection import plan_partitions, select_partitions
 from tondo.training.progress import Progress, ProgressReporter
 from tondo.training.requirements import Requirements
 from tondo.training.rows.groups import list_ranks, retrieved_mask
@@ -61,6 +63,7 @@ from tondo.training.scoring.segments import segment_rows
 from tondo.training.trainers.modules.spec import NetworkSpec
 from tondo.training.trainers.named_outputs import select_output_columns
 from tondo.training.trainers.offsets import fit_offset, without_offset
+from tondo.training.trainers.partitions import hide_column
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 from tondo.training.warm_start.encoding import check_encoding
 
@@ -107,12 +110,15 @@ def _refit(context: RunContext, dataset: Dataset, initial_fit: FittedModel) -> F
     """Retrains on both splits. Keeps the first fit's curve, which was measured on unseen rows."""
     model = replace(context.model, rounds=initial_fit.best_round + 1, early_stopping=0)
     # Checkpoints are kept by run id, and the second fit must not resume the first.
-    refit_context = replace(context, model=model, run_id=f"{context.run_id}-refit")
+    frame = replace(context.frame, partition_rounds=initial_fit.partition_rounds())
+    refit_context = replace(context, model=model, frame=frame, run_id=f"{context.run_id}-refit")
     rows = concat_splits(dataset.train, _validation_rows(model, dataset))
     final_fit = fit(refit_context, replace(dataset, train=rows))
     return replace(
         final_fit,
         curve=initial_fit.curve,
+        partitions=initial_fit.partitions and initial_fit.partitions.refitted(final_fit.partitions),
+        remarks=(*initial_fit.remarks, *final_fit.remarks),
         before_refit=_validation_scores(initial_fit, dataset),
         seconds=initial_fit.seconds + final_fit.seconds,
         attempts=initial_fit.attempts + final_fit.attempts - 1,
@@ -123,8 +129,8 @@ def _validation_scores(fitted_model: FittedModel, dataset: Dataset) -> Floats | 
     """Scores the validation rows. Returns None for retrieval, which needs a package."""
     if dataset.answer.kind == "retrieval":
         return None
-    with temporary_model(fitted_model.framework, fitted_model.model) as file:
-        runtime = open_runtime(fitted_model.framework, file.parent, dataset.answer)
+    kind, content, partitions = fitted_model.framework, fitted_model.model, fitted_model.partitions
+    with open_unpackaged(kind, content, partitions, dataset.columns, dataset.answer) as runtime:
         return runtime.predict(dataset.validate.matrix)
 
 
@@ -156,7 +162,9 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
         network=NetworkSpec.of(model.module, model.loss, dataset.columns) if model.module else None,
         start=_parent_model(context, dataset),
         requirements=Requirements(model.requirements),
+        partitions=plan_partitions(model, dataset, rows[1], context.frame.partition_rounds),
     )
+    job = hide_column(job, added_column_name(model)) if model.partition_by else job
     context.report(Progress("train", 0, model.rounds, rows=len(dataset.train.label)))
     release_freed_memory()
     fitted = context.trainer.fit(job, context.report)
@@ -164,6 +172,8 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
         from tondo.training.trainers.modules.export import export_network  # loads PyTorch
 
         return export_network(job, fitted, dataset, model.requirements)
+    unseen_rows = rows[1] if context.frame.partition_rounds is None else None
+    fitted = select_partitions(model, dataset, unseen_rows, fitted, offset)
     return replace(fitted, model=offset.add_to(fitted.model)) if offset else fitted
 
 
@@ -207,6 +217,7 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
             expected=fitted.expected,
             answer=dataset.answer,
             weights=fitted.weights,
+            partitions=fitted.partitions,
             drift_rows=None if typical_rows is None else dataset.validate.matrix[typical_rows],
         ),
     )

@@ -26,6 +26,7 @@ BASELINES = {
     "joined": "DuckDB with two ASOF joins; the same stream without a join",
     "language": "equivalent SQL in DuckDB; a service with one ordinary window",
     "models": "the most requested model, served in isolation",
+    "nightly": "a join, XGBoost and Parquet; the first night; a loop of fits; a single model",
     "online-store": "raw LMDB reads; an HTTP server with a constant response",
     "pipelines": "FastAPI with joblib; MLServer",
     "point-in-time": "equivalent SQL in DuckDB; Feast",

@@ -98,6 +98,7 @@ WARNINGS = {
         "champion-declined": "The champion is much worse than on its own test rows.",
         "constant-feature": "A feature is missing or constant throughout a split.",
         "crossing-quantiles": "Predicted quantiles are out of order, and get sorted.",
+        "failed-partition": "A partition's model could not be trained, so it uses the global one.",
         "failing-predictions": "A model fails, or predicts NaN or infinity, for some rows.",
         "few-test-rows": "Too few test rows determine a metric.",
         "held-version": "A deployment names a version that may not get its callers.",

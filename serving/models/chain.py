@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from tondo.features.errors import BadInput
+from tondo.features.errors import BadInput, Unavailable
 from tondo.features.online.served import Served
 from tondo.serving.inputs.body import Request, Row
 from tondo.serving.inputs.degradation import Degradation
@@ -40,6 +40,12 @@ class ChainPart:
         return _all_match(self.when, values) and not (
             self.unless and _all_match(self.unless, values)
         )
+
+    def may_run(self, values: Mapping[str, Any], outputs: Collection[str]) -> bool:
+        """Like ``should_run``, for a row whose earlier ``outputs`` are not known yet."""
+        when = {name: each for name, each in self.when.items() if name not in outputs}
+        is_excluded = self.unless.keys().isdisjoint(outputs) and _all_match(self.unless, values)
+        return _all_match(when, values) and not (self.unless and is_excluded)
 
 
 def _all_match(conditions: Mapping[str, Sequence[Any]], values: Mapping[str, Any]) -> bool:
@@ -90,11 +96,17 @@ class Chain:
 
 @dataclass(slots=True)
 class ChainRun:
-    """Collects the outputs of a chain's parts as they run for one request."""
+    """Collects the outputs of a chain's parts as they run for one request.
+
+    ``load_shape`` loads a part's model. It is called before any part runs, and only for those that
+    the request may need. If it raises Unavailable, only the rows that reach this part fail.
+    """
 
     chain: Chain
     request: Request
-    shapes: Mapping[str, RequestShape]
+    load_shape: Callable[[ChainPart], RequestShape]
+    shapes: dict[str, RequestShape] = field(default_factory=dict)
+    failures: dict[str, Unavailable] = field(default_factory=dict)
     answers: list[dict[str, Any]] = field(init=False)
     versions: dict[str, AnsweringModel] = field(default_factory=dict)
     degradations: dict[str, PredictionDegradation] = field(default_factory=dict)
@@ -105,25 +117,51 @@ class ChainRun:
         if self.request.k:
             raise BadInput('a chain does not accept "k"', "Send it to a model with candidates.")
         self.answers = [{} for _ in self.request.rows]
-        self._reject_unknown_fields()
+        names = {part.name for part in self.chain.parts}
+        rows = [{**row.entities, **row.request} for row in self.request.rows]
+        for part in self.chain.parts:
+            if any(part.may_run(row, names) for row in rows):
+                self._load(part)
+        loaded = {*self.shapes, *self.failures}
+        others = (part for part in self.chain.parts if part.name not in loaded)
+        # A client may send the fields of all parts, so a typo shows only once all are known.
+        while (error := self._unknown_field()) and (other := next(others, None)):
+            self._load(other)
+        if error and not self.failures:
+            raise error
+
+    def _load(self, part: ChainPart) -> None:
+        try:
+            self.shapes[part.name] = self.load_shape(part)
+        except Unavailable as error:
+            self.failures[part.name] = error
 
     def build_part_request(self, part: ChainPart) -> tuple[list[int], Request]:
         """Returns the row indexes that a part applies to, and the request to send to it."""
-        indexes, rows, shape = list[int](), list[Row](), self.shapes[part.name]
+        if part.name not in self.shapes and part.name not in self.failures:
+            return [], self.request
+        indexes = [
+            index
+            for index, (row, outputs) in enumerate(
+                zip(self.request.rows, self.answers, strict=True)
+            )
+            if part.should_run({**row.entities, **row.request, **outputs})
+        ]
+        if not indexes:
+            return [], self.request
+        if part.name in self.failures:
+            raise self.failures[part.name]
+        rows, shape = list[Row](), self.shapes[part.name]
         keys, fields = ({spec.name for spec in group} for group in (shape.keys, shape.fields))
         fields |= {key.name for key in shape.shared}
-        for index, (row, outputs) in enumerate(zip(self.request.rows, self.answers, strict=True)):
-            values = {**row.entities, **row.request, **outputs}
-            if part.should_run(values):
-                upstream_values = {name: outputs.get(source) for name, source in part.reads.items()}
-                inputs = {
-                    # Another part's key may be a field of this one, such as its event id.
-                    **{n: v for n, v in row.entities.items() if n in fields},
-                    **{n: v for n, v in row.request.items() if n in fields},
-                    **upstream_values,
-                }
-                rows.append(Row({n: v for n, v in row.entities.items() if n in keys}, inputs))
-                indexes.append(index)
+        for row, outputs in ((self.request.rows[k], self.answers[k]) for k in indexes):
+            inputs = {
+                # Another part's key may be a field of this one, such as its event id.
+                **{n: v for n, v in row.entities.items() if n in fields},
+                **{n: v for n, v in row.request.items() if n in fields},
+                **{name: outputs.get(source) for name, source in part.reads.items()},
+            }
+            rows.append(Row({n: v for n, v in row.entities.items() if n in keys}, inputs))
         return indexes, self.request._replace(rows=tuple(rows))
 
     def note(self, part: ChainPart, indexes: Sequence[int], response: Mapping[str, Any]) -> None:
@@ -202,11 +240,12 @@ class ChainRun:
         return {
             spec.name: spec
             for part in self.chain.parts
+            if part.name in self.shapes
             for spec in self.shapes[part.name].fields
             if spec.name not in part.reads
         }
 
-    def _reject_unknown_fields(self) -> None:
+    def _unknown_field(self) -> BadInput | None:
         keys = {key.name for shape in self.shapes.values() for key in shape.keys}
         shared_keys = (key.name for shape in self.shapes.values() for key in shape.shared)
         fields = {*self._fields(), *shared_keys}
@@ -216,6 +255,6 @@ class ChainRun:
             for values, valid_names in ((row.entities, keys), (row.request, fields | conditions)):
                 for name in values:
                     if name not in valid_names:
-                        raise BadInput(
-                            f"unknown field {name!r}", suggest_names(name, [*valid_names])
-                        )
+                        hint = suggest_names(name, [*valid_names])
+                        return BadInput(f"unknown field {name!r}", hint)
+        return None

@@ -80,6 +80,9 @@ def test_two_weeks_score_each_row_once_with_the_version_of_its_day(tmp_path, ton
         assert shop.run_at(day, 240 if day in (late_clicks, killed) else 120) == jobs, day
         assert not shop.alerts
         expected |= dict.fromkeys(orders.order_id, shop.store.model(FAMILY)["version"])
+        if day == down + 1:
+            missed = orders[orders.ts < stamp(START + down * DAY + 2 * HOUR)]
+            expected |= dict.fromkeys(missed.order_id, champion)
 
     scores = shop.table()
     assert scores.order_id.is_unique
@@ -96,7 +99,7 @@ def test_two_weeks_score_each_row_once_with_the_version_of_its_day(tmp_path, ton
     retry = shop.store.backfill("nightly", "2026-02-10/2026-03-01", dry_run=False)
     assert [run["why"].partition(" ")[0] for run in retry["runs"]] == ["0"] * 15
     _check_monitoring(shop, scores)
-    shop.store.erase("customer", [{"customer_id": "c3"}])
+    assert tondo("features", "erase", "customer", "--key", "customer_id=c3", "--yes").code == 0
     assert {*shop.table().order_id} == {*scores.order_id[scores.customer_id != "c3"]}
     assert shop.store.write_predictions(FAMILY, "lake.orders", "lake.scores")["rows"] == 0
 

@@ -11,6 +11,7 @@ import pytest
 import xgboost
 from hypothesis import example, given
 from hypothesis import strategies as st
+from safetensors.numpy import load_file
 
 from tondo.training.package.parity import (
     TOLERANCE,
@@ -38,7 +39,7 @@ OBJECTIVES = {
 
 def check_compiled(file: Path, matrix: Any) -> None:
     """The compiled module gives exactly what NumPy gives, for many rows and for single ones."""
-    compiled, plain = CompiledTrees(file), TreesRuntime(file)
+    compiled, plain = CompiledTrees(load_file(file)), TreesRuntime(load_file(file))
     expected = plain.predict(matrix)
     np.testing.assert_array_equal(compiled.predict(matrix), expected)
     for row in range(0, len(matrix), 40):

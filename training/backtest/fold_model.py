@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,11 +19,12 @@ from tondo.training.dataset import row_slices
 from tondo.training.package import MatrixColumn, Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
-from tondo.training.package.child import with_retries
 from tondo.training.package.columns import compute_column, input_names, output_types
 from tondo.training.package.manifest import serialize_column
 from tondo.training.package.package import compiler_for
-from tondo.training.package.runtimes import FILES, open_runtime, temporary_model
+from tondo.training.package.partitions import Partitions
+from tondo.training.package.runtimes import FILES
+from tondo.training.package.writer import open_unpackaged
 from tondo.training.refit import prepare_refit
 from tondo.training.rows.frame_files import Mask
 from tondo.training.scoring.retrieval import ItemRankRuntime
@@ -42,6 +43,7 @@ class FoldModel:
     answer: Answer
     summary: BacktestModel
     files: PackedFiles | None = None
+    partitions: Partitions | None = None
 
 
 def train_fold(context: RunContext, elsewhere: RemoteStepRunner | None = None) -> FoldModel:
@@ -65,13 +67,16 @@ def train_fold(context: RunContext, elsewhere: RemoteStepRunner | None = None) -
         framework, columns, answer = manifest.framework, manifest.columns, manifest.answer
         content = (package.path / FILES[framework]).read_bytes()
     encoding = to_canonical_json([*map(serialize_column, columns), answer.kind, *answer.names])
+    own_models = fitted.partitions.models().values() if fitted.partitions else ()
     summary: BacktestModel = {
-        "digest": hashlib.sha256(encoding + content).hexdigest(),
+        "digest": hashlib.sha256(b"".join([encoding, content, *own_models])).hexdigest(),
         "train": describe_rows(training_tables, model.spine.time),
         "validate": describe_rows([validation_rows], model.spine.time),
         "rounds": fitted.best_round + 1,
     }
-    return FoldModel(framework, content, tuple(columns), answer, summary, fitted.files)
+    return FoldModel(
+        framework, content, tuple(columns), answer, summary, fitted.files, fitted.partitions
+    )
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -105,7 +110,7 @@ class Scorer:
 @contextmanager
 def open_scorer(model: FoldModel, plan: ServicePlan, parent: Path) -> Iterator[Scorer]:
     """Loads a model from a temporary folder in ``parent``."""
-    with temporary_model(model.framework, model.content, parent) as file:
-        runtime = with_retries(lambda: open_runtime(model.framework, file.parent, model.answer))
-        with closing(runtime):
-            yield Scorer(model, plan, runtime)
+    with open_unpackaged(
+        model.framework, model.content, model.partitions, model.columns, model.answer, parent
+    ) as runtime:
+        yield Scorer(model, plan, runtime)

@@ -40,7 +40,7 @@ _TRAINING_FIELDS = (
 )
 _OMITTED_IF_UNSET = (
     *("map_keys", "top_k", "item", "offset", "candidates", "metrics"),
-    *("encodings", "start_from", "requirements"),
+    *("encodings", "start_from", "requirements", "partition_by", "min_rows"),
 )
 _BEFORE_EVALUATION = ("prepare", "train", "assemble", "validate")
 _PREPARE_PARAMETERS = ("objective", "pretrained", "max_tokens", "items")
@@ -180,6 +180,7 @@ def frame_digest(frame: TrainingFrame) -> str:
     files: list[Any] = [digest] if digest else [file_digest(path) for path in frame.paths]
     files += ["refit"] if frame.is_refit else []
     files += frame.inherited
+    files += [] if frame.partition_rounds is None else [dict(frame.partition_rounds)]
     return hashlib.sha256(to_canonical_json([files, to_data(frame.plan)])).hexdigest()
 
 

@@ -118,7 +118,7 @@ def _custom_train_remarks(model: CanvasModel, has_parents: bool) -> list[Finding
             f"{name} has no effect unless the model's train step calls steps.train.",
             subject=name,
         )
-        for name in ("half_life", "offset", "refit")
+        for name in ("half_life", "offset", "refit", "partition_by")
         if getattr(model, name) not in (0, "", "all")
     ]
 

@@ -83,6 +83,8 @@ def _distill(
         gates=Gates(),
         top_k=(),
         item="",
+        partition_by="",
+        min_rows=None,
         parameters=_STUDENT_PARAMETERS,
     )
     student_dataset = replace(

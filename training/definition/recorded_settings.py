@@ -31,7 +31,7 @@ def recorded_settings(model: CanvasModel, *, has_rounds: bool = False) -> dict[s
 
 def with_recorded_settings(model: CanvasModel, recorded: Mapping[str, Any]) -> CanvasModel:
     """Returns the model of a file as a version's run trained it."""
-    omitted = {"refit": False, "start_from": "", **_job_defaults(model)}
+    omitted = {"refit": False, "start_from": "", "partition_by": "", **_job_defaults(model)}
     return model.with_settings({**omitted, **recorded})
 
 

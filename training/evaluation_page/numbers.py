@@ -29,7 +29,7 @@ from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
 from tondo.training.package.contributions import raw_output_unit
-from tondo.training.results import NaiveScore
+from tondo.training.results import NaiveScore, PartitionResults
 from tondo.training.scoring.evaluation import Evaluation, outcomes
 from tondo.training.scoring.jackknife import Predictions, t_quantile
 from tondo.training.scoring.metrics import (
@@ -97,6 +97,7 @@ def build_page_data(
     popularity: Mapping[str, float | None] | None = None,
     notes: Collection[str] = (),
     naive: NaiveScore | None = None,
+    partitions: PartitionResults | None = None,
 ) -> PageNumbers:
     """Combines the measurements with the training run's results into the page's data."""
     metrics = all_metrics(package.manifest.answer, model.declared_metrics)
@@ -116,6 +117,7 @@ def build_page_data(
         "popularity": dict(popularity or {}),
         "notes": list(notes),
         "naive": naive,
+        "partitions": partitions,
         "layout": {
             "time": model.spine.time,
             "group": model.spine.group or "",

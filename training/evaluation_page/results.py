@@ -6,7 +6,7 @@ The page must also be able to render data written by earlier releases.
 from typing import Any, NotRequired, TypedDict
 
 from tondo.features.findings.finding import FindingData
-from tondo.training.results import ModelAnswer, NaiveScore
+from tondo.training.results import ModelAnswer, NaiveScore, PartitionResults
 
 
 class ConfusionMatrix(TypedDict):
@@ -123,3 +123,4 @@ class PageNumbers(PageMeasurements):
     notes: NotRequired[list[str]]
     naive: NotRequired[NaiveScore | None]
     layout: NotRequired[RowLayout]
+    partitions: NotRequired[PartitionResults | None]

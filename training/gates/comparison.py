@@ -23,6 +23,7 @@ from tondo.training.checks.target_remarks import CHAMPION_TOLERANCE, weak_target
 from tondo.training.dataset import MIN_UNSEEN_ROWS as MIN_UNSEEN_ROWS
 from tondo.training.dataset import Dataset, Split, TrainingFrame, label_values
 from tondo.training.definition.metrics import AnyMetric, is_higher_better
+from tondo.training.definition.partitions import partition_output
 from tondo.training.gates.learned_rows import SeenRows
 from tondo.training.gates.parts import worse_part
 from tondo.training.gates.promotion import (
@@ -83,6 +84,8 @@ def evaluate_baseline(context: RunContext, service: str, frame: TrainingFrame) -
         offset="",
         gates=Gates(),
     )
+    if partition_output(frame.plan, model.partition_by) is None:
+        model = model.with_settings({"partition_by": ""})
     folder = context.folder / "baselines" / service
     folder.mkdir(parents=True, exist_ok=True)
     run_id = f"{context.run_id}-{service}"

@@ -23,6 +23,7 @@ from ray.train import TrainingFailedError
 
 from tondo.features.errors import TondoError, Unavailable, is_transient
 from tondo.features.on_ray.capacity import read_capacity
+from tondo.features.on_ray.task_runner import TaskRunner
 from tondo.features.system.capacity import requested_amounts
 from tondo.features.system.compute_time import ComputeMeter, ComputeTime, count
 from tondo.features.system.lake_files import resolve_file_system
@@ -42,6 +43,7 @@ from tondo.training.on_ray.worker_store import (
 from tondo.training.package.devices import CPU, GPU
 from tondo.training.progress import Progress, ProgressReporter, ignore_progress
 from tondo.training.trainers.local import local_trainer
+from tondo.training.trainers.partitions import STEP, with_partitions
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 from tondo.training.trainers.resumable import Checkpoint, read_checkpoint, write_checkpoint
 from tondo.training.trainers.shared_job import SharedJob, share_job
@@ -101,6 +103,14 @@ class RayTrainer(Trainer):
         self._framework = framework
 
     def fit(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
+        options = {name: each for name, each in (self._options | self._placement).items() if each}
+        tasks = TaskRunner(job.name, lambda _, *counts: report(Progress(STEP, *counts)), options)
+        device = GPU if self._options["num_gpus"] else CPU
+        create_trainer = partial(local_trainer, self._framework, device)
+        fitted_model = self._fit_global(job, report)
+        return with_partitions(fitted_model, job, create_trainer, partial(tasks, "partition"))
+
+    def _fit_global(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
         start_time, store = time.perf_counter(), self._open_store(job)
         store.remove(_ERROR_KEY)
         job = replace(job, memory=job.memory or int(self._options["memory"]))

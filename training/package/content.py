@@ -12,6 +12,7 @@ from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.baseline import Bins
 from tondo.training.package.columns import MatrixColumn
+from tondo.training.package.partitions import Partitions
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -28,6 +29,7 @@ class PackageContent:
         answer: The kind and shape of the model's output.
         drift_rows: Replaces ``score_rows`` in the baseline, if those are not typical.
         weights: The tensors of a user's network, which are kept so that training can continue.
+        partitions: The models that replace ``model`` for some rows.
     """
 
     family: str
@@ -45,3 +47,4 @@ class PackageContent:
     answer: Answer = PROBABILITY
     drift_rows: Matrix | None = None
     weights: bytes = b""
+    partitions: Partitions | None = None

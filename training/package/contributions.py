@@ -8,7 +8,8 @@ predictions with feature contributions (2014).
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from importlib import import_module
 from pathlib import Path
@@ -17,13 +18,14 @@ from types import ModuleType
 import numpy as np
 
 from tondo.features.language.expressions import Col
-from tondo.training.package.arrays import Floats, Matrix
-from tondo.training.package.columns import category_sizes
+from tondo.training.package.arrays import Floats, Ints, Matrix
+from tondo.training.package.columns import category_sizes, input_names
 from tondo.training.package.output_definitions import (
     gathered_output,
 )
 from tondo.training.package.package import Package
-from tondo.training.package.runtimes import FILES, Runtime
+from tondo.training.package.partitions import PartitionFiles, rows_by_code
+from tondo.training.package.runtimes import FILES, Runtime, temporary_model
 from tondo.training.package.runtimes.xgboost_trees import OBJECTIVE_TRANSFORMS
 
 PERMUTATIONS = 128
@@ -115,16 +117,31 @@ def feature_names(package: Package) -> list[str]:
 
 def _tree_contributions(package: Package, matrix: Matrix) -> Contributions | None:
     """Returns exact SHAP values per input, or None if the model does not support them."""
-    library = tree_library(package)
-    sizes = category_sizes(package.manifest.columns)
-    values = (
-        None
-        if library is None
-        else library.compute_contributions(_model_path(package), matrix, sizes)
-    )
-    if values is None:
+    if (library := tree_library(package)) is None:
         return None
+    sizes, values = category_sizes(package.manifest.columns), None
+    for path, rows in _models_for_rows(package, matrix):
+        if (part := library.compute_contributions(path, matrix[rows], sizes)) is None:
+            return None
+        values = np.empty((len(matrix), *part.shape[1:])) if values is None else values
+        values[rows] = part
+    assert values is not None
     return Contributions(values[:, :, :-1], values[:, :, -1], raw_output_unit(package))
+
+
+def _models_for_rows(package: Package, matrix: Matrix) -> Iterator[tuple[Path, Ints]]:
+    """Yields each model file with the rows that it scores, the global model's last."""
+    manifest, is_global = package.manifest, np.ones(len(matrix), np.bool_)
+    if manifest.partition_column:
+        column = input_names(manifest.columns).index(manifest.partition_column)
+        with closing(PartitionFiles(package.path)) as files:
+            for code, rows in rows_by_code(matrix, column).items():
+                if code in files.names:
+                    is_global[rows], content = False, files.read(code, _model_path(package).name)
+                    with temporary_model(manifest.framework, content) as file:
+                        yield file, rows
+    if is_global.any() or not len(matrix):
+        yield _model_path(package), np.flatnonzero(is_global)
 
 
 def _sample_contributions(

@@ -22,14 +22,14 @@ from tondo.training.package.conversions import Conversion
 from tondo.training.package.output_definitions import gathered_keys
 from tondo.training.package.python_functions import reject_functions
 
-SUPPORTED_FORMATS = (1, 2, 3, 4, 6, 7, 8, 9)
+SUPPORTED_FORMATS = (1, 2, 3, 4, 6, 7, 8, 9, 10)
 """The supported manifest formats.
 
 Format 2 adds multi-value outputs, categories and text, which earlier releases would misread. Format
 3 adds custom code and the catch-all category. Format 4 adds columns that read the keys of a map.
 Format 6 adds the grid of a forecast. Format 7 adds a ranker's candidates. Format 8 adds a plan's
 delay and horizon, and float64 or exact integer inputs. Format 9 adds outputs of different kinds,
-lists of strings, bytes and images.
+lists of strings, bytes and images. Format 10 adds partitions.
 """
 ADAPTER_FORMAT = 5
 """The format of a fine-tuned language model's package, which ``training.language`` reads."""
@@ -70,6 +70,8 @@ class Manifest:
     candidates: CandidatePlan | None = None
     has_exact_integers: bool = False
     """Whether custom code gets a column of the kind ``integer``."""
+    partition_column: str = ""
+    """The column whose category selects a partition's model."""
 
     @property
     def full_plan(self) -> ServicePlan:
@@ -126,6 +128,8 @@ class Manifest:
             data |= {"format": 9, "kinds": self.answer.kinds}
         if any(each.binary or each.is_category_list for each in self.columns):
             data["format"] = 9
+        if self.partition_column:
+            data |= {"format": 10, "partition_column": self.partition_column}
         return data | ({"tzdata": self.tzdata} if uses_zones(data) else {})
 
 
@@ -174,6 +178,8 @@ def parse_manifest(data: Mapping[str, Any]) -> Manifest:
         attributes = {name: data[name] for name in _STRING_FIELDS}
         plan, parity = parse_stored_plan(data["plan"]), Parity(**data["parity"])
         answer = parse_answer(data)
+        if name := data.get("partition_column"):
+            [attributes["partition_column"]] = [c.name for c in columns if c.name == name]
         if "candidates" in data:
             attributes["candidates"] = _checked_candidates(data["candidates"], plan)
     except (KeyError, TypeError, ValueError) as error:

@@ -35,6 +35,7 @@ def measure_resident_bytes(package: Package) -> int:
         package_copy = load_package(package.path, package.digest)
         runtime = package_copy.open_runtime()
         package_copy.warm(runtime)
+        runtime.load_parts()
         if runtime.is_apart:
             return runtime.process_memory_bytes()
         copies.append((package_copy.prepare, runtime))

@@ -31,6 +31,7 @@ from tondo.training.package.manifest import Manifest, parse_column, parse_manife
 from tondo.training.package.own_code.archive import read_data_file
 from tondo.training.package.own_code.values import compile_value_rows, compile_value_table
 from tondo.training.package.runtimes import FILES, Runtime, open_runtime
+from tondo.training.package.runtimes.partitions import open_partitioned
 from tondo.training.package.samples import read_samples, to_serving_rows
 
 MANIFEST_FILE = "manifest.json"
@@ -105,7 +106,13 @@ class Package:
 
     def open_runtime(self, device: str = CPU) -> Runtime:
         """Loads the model with the runtime that the parity check chose. Raises GpuRefused."""
-        return open_runtime(self.manifest.parity.served, self.path, self.manifest.answer, device)
+        manifest, kind = self.manifest, self.manifest.parity.served
+        if not manifest.partition_column:
+            return open_runtime(kind, self.path, manifest.answer, device)
+        fallback = open_runtime(kind, self.path, device=device)
+        return open_partitioned(
+            fallback, self.path, manifest.columns, manifest.partition_column, manifest.answer
+        )
 
     @contextmanager
     def share_runtime(self, runtime: Runtime) -> Iterator[None]:

@@ -6,8 +6,11 @@ checked as plain data first, and only then does its library load it, in the chil
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import asdict, dataclass
 from functools import partial
+from itertools import product
 from pathlib import Path
 
 import numpy as np
@@ -24,14 +27,15 @@ from tondo.training.package.child import (
 from tondo.training.package.columns import input_names
 from tondo.training.package.fork_server import ForkServer
 from tondo.training.package.memory import measure_resident_bytes
-from tondo.training.package.package import load_package
+from tondo.training.package.package import Package, load_package
 from tondo.training.package.parity import (
     FLOAT32_TOLERANCE,
     RECORDED_TOLERANCE,
     max_score_difference,
 )
+from tondo.training.package.partitions import PartitionFiles
 from tondo.training.package.row_limits import count_affordable_rows
-from tondo.training.package.runtimes import FILES
+from tondo.training.package.runtimes import FILES, temporary_model
 from tondo.training.package.samples import recorded_scores, to_serving_rows
 
 _TREE_SERVER = ForkServer(__name__, "tondo.training.package.structure.trees")
@@ -93,9 +97,8 @@ def compare_samples(path: Path, digest: str) -> Validation:
     from tondo.training.package.structure import check_structure
 
     package = load_package(path, digest)
-    for kind, name in FILES.items():  # every model file, not only the one that is served
-        if (path / name).exists():
-            check_structure(kind, path / name, len(input_names(package.manifest.columns)))
+    for kind, file in _model_files(package):
+        check_structure(kind, file, len(input_names(package.manifest.columns)))
     samples, runtime = package.samples(), package.open_runtime()
     tolerance = RECORDED_TOLERANCE
     if package.manifest.parity.served == "onnx":
@@ -116,6 +119,18 @@ def compare_samples(path: Path, digest: str) -> Validation:
         held_out = package.held_out()
         compare_samples(held_out.path, held_out.digest)
     return Validation(len(expected_scores), max_difference, resident_bytes)
+
+
+def _model_files(package: Package) -> Iterator[tuple[str, Path]]:
+    """Yields the kind and the path of every model file, not only of those that are served."""
+    paths = ((kind, package.path / name) for kind, name in FILES.items())
+    yield from ((kind, path) for kind, path in paths if path.exists())
+    if package.manifest.partition_column:
+        with closing(PartitionFiles(package.path)) as files:
+            for code, (kind, name) in product(files, FILES.items()):
+                if name in files.names[code]:
+                    with temporary_model(kind, files.read(code, name)) as file:
+                        yield kind, file
 
 
 def difference_from_recorded(expected_scores: Floats, scores: Floats) -> float:

@@ -23,7 +23,7 @@ from tondo.training.definition.metrics import is_higher_better
 from tondo.training.errors import TrainingError
 from tondo.training.package.devices import CPU, GPU, training_refusal
 from tondo.training.package.reasons import summarize_error
-from tondo.training.trainers.loading import collect_rows, is_on_disk, mask_categories, sort_by_group
+from tondo.training.trainers.loading import collect_rows, is_on_disk, read_tree_rows, sort_by_group
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.resumable import (
     Checkpoint,
@@ -105,9 +105,7 @@ class LightGBMTrainer(ResumableTrainer):
     def load_rows(self, job: TrainingJob, shard: int = 0, shards: int = 1) -> LoadedRows:
         job = self._with_device(job)
         parameters = _build_parameters(job, 0)
-        train_rows = collect_rows(
-            job, mask_categories(read_parts(job.train, shard, shards), job.categories)
-        )
+        train_rows = collect_rows(job, read_tree_rows(job, shard, shards))
         train_set = _build_dataset(job, sort_by_group(train_rows), parameters)
         rows = sort_by_group(collect_rows(job, read_parts(job.validate, 0, 1)))
         validation_set = _build_dataset(job, rows, parameters, train_set)

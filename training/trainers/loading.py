@@ -11,7 +11,7 @@ from itertools import chain
 
 import numpy as np
 
-from tondo.training.dataset import PART_VALUES, TrainingRows, concat_rows
+from tondo.training.dataset import PART_VALUES, TrainingRows, concat_rows, read_parts
 from tondo.training.package.arrays import Floats, Ints, Matrix
 from tondo.training.package.columns import CATEGORY_DROPOUT
 from tondo.training.package.operating_system import usable_memory_bytes
@@ -101,6 +101,13 @@ def sort_by_group(rows: TrainingRows) -> TrainingRows:
     order, step = np.argsort(rows.group, kind="stable"), rows_per_chunk(rows.matrix)
     parts = (rows.take(order[start : start + step]) for start in range(0, len(order), step))
     return _spill_to_disk(parts) if is_on_disk(rows.matrix) else concat_rows(parts)
+
+
+def read_tree_rows(job: TrainingJob, shard: int, shards: int) -> Iterator[TrainingRows]:
+    """Reads a shard of the training rows, with masked categories and empty hidden columns."""
+    for rows in mask_categories(read_parts(job.train, shard, shards), job.categories):
+        rows.matrix[:, job.hidden] = np.nan
+        yield rows
 
 
 def mask_categories(

@@ -12,10 +12,19 @@ from tondo.training.definition.metrics import AnyMetric
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Floats32, Matrix
 from tondo.training.package.columns import MatrixColumn
+from tondo.training.package.partitions import Partitions
 from tondo.training.progress import ProgressReporter
 from tondo.training.requirements import Requirements
 from tondo.training.trainers.modules.spec import NetworkSpec
 from tondo.training.trainers.packed_files import PackedFiles
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionJob:
+    """The partitions to train: each one's category code in ``column``, value and most rounds."""
+
+    column: str
+    members: tuple[tuple[int, str, int], ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +44,9 @@ class TrainingJob:
         network: The user's own network, which is trained instead of a built-in one.
         start: The model file, or the weights, of the version whose training continues.
         requirements: The packages that the job's code imports.
+        partitions: The parts of the rows that also get a model of their own.
+        hidden: The indexes of columns that only select a partition, which trees must not read.
+        stops_at_once: Whether XGBoost may stop early between two checkpoints.
     """
 
     # The first field is unpickled first, so a worker has the packages before it loads the code.
@@ -57,6 +69,9 @@ class TrainingJob:
     offset: Callable[[Matrix], Floats32] | None = None
     network: NetworkSpec | None = None
     start: bytes = b""
+    partitions: PartitionJob | None = None
+    hidden: tuple[int, ...] = ()
+    stops_at_once: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +88,7 @@ class FittedModel:
         files: The files packaged with a custom class.
         before_refit: The validation scores from before the model was refit on those rows.
         weights: The tensors of a user's network as safetensors, from which training can continue.
+        partitions: The models that replace this one for some values of ``partition_by``.
     """
 
     model: bytes
@@ -89,6 +105,13 @@ class FittedModel:
     files: PackedFiles | None = None
     before_refit: Floats | None = None
     weights: bytes = b""
+    partitions: Partitions | None = None
+
+    def partition_rounds(self) -> dict[str, int] | None:
+        """Returns the best number of rounds of each value that has its own model."""
+        if self.partitions is None:
+            return None
+        return {each.value: each.rounds for each in self.partitions.parts if each.model}
 
     def with_remarks(self, *remarks: Finding | None) -> FittedModel:
         """Returns a copy with further remarks, leaving out None and those that it already has."""

@@ -8,6 +8,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -18,6 +19,7 @@ from tondo.features.errors import DamagedData
 from tondo.training.definition.metrics import AnyMetric, Metric, is_higher_better
 from tondo.training.package.devices import CPU
 from tondo.training.progress import Progress, ProgressReporter
+from tondo.training.trainers.partitions import run_here, with_partitions
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 from tondo.training.trainers.validation import ValidationRows
 
@@ -131,6 +133,10 @@ class ResumableTrainer(Trainer, ABC):
         """Builds the model from the best round. Raises TrainingError if none was trained."""
 
     def fit(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
+        create_trainer = partial(type(self), device=self.device)
+        return with_partitions(self._fit_global(job, report), job, create_trainer, run_here(report))
+
+    def _fit_global(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
         start_time = time.perf_counter()
         rows = self.load_rows(job)
         checkpoint = self.train(rows, job, Checkpoint(), progress_callback(job, report))

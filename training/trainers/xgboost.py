@@ -34,7 +34,7 @@ from tondo.training.progress import ProgressReporter
 from tondo.training.trainers.loading import (
     collect_rows,
     is_on_disk,
-    mask_categories,
+    read_tree_rows,
     rows_per_chunk,
     sort_by_group,
 )
@@ -117,7 +117,7 @@ class LocalTrainer(ResumableTrainer):
             job if device == CPU else replace(job, parameters={**job.parameters, "device": device})
         )
 
-    def fit(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
+    def _fit_global(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
         start_time = time.perf_counter()
         start = read_checkpoint(self._start) if self._start else Checkpoint()
         rows = self._load_cached_rows(job)
@@ -145,7 +145,7 @@ class LocalTrainer(ResumableTrainer):
     def load_rows(self, job: TrainingJob, shard: int = 0, shards: int = 1) -> LoadedRows:
         job = self._with_device(job)
         with _translate_xgboost_errors(job):
-            parts = mask_categories(read_parts(job.train, shard, shards), job.categories)
+            parts = read_tree_rows(job, shard, shards)
             train_rows = collect_rows(job, parts)
             train_matrix = _build_dmatrix(job, train_rows, is_training=True)
             # XGBoost combines its own metrics across workers. For others, each needs all rows.
@@ -302,7 +302,7 @@ def _translate_xgboost_errors(job: TrainingJob) -> Iterator[None]:
 def _is_finished(checkpoint: Checkpoint, job: TrainingJob) -> bool:
     """Whether training is done. Early stopping applies only at the end of a full block."""
     is_mid_block = checkpoint.rounds % job.report_every and checkpoint.rounds < job.rounds
-    return not is_mid_block and should_stop(checkpoint, job)
+    return (job.stops_at_once or not is_mid_block) and should_stop(checkpoint, job)
 
 
 def _train_block(
@@ -318,6 +318,10 @@ def _train_block(
         metrics.append(_train_round(booster, rows, job, round_index))
         if is_urgent(round_index + 1) and not _uses_sampling(job):
             break
+        if job.stops_at_once:
+            curve = _extend_curve(start.curve, metrics, job)
+            if should_stop(Checkpoint(b"", round_index + 1, curve), job):
+                break
     curve = _extend_curve(start.curve, metrics, job)
     return Checkpoint(bytes(booster.save_raw("ubj")), start.rounds + len(metrics), curve)
 

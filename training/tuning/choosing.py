@@ -92,7 +92,7 @@ class _JobRecorder(Trainer):
     job: TrainingJob
 
     def fit(self, job: TrainingJob, report: ProgressReporter) -> NoReturn:
-        self.job = job
+        self.job = replace(job, partitions=None)  # a search tunes the global model
         raise _JobCaptured
 
 

@@ -54,6 +54,12 @@ class InspectionMethods(ModelMethods):
             for each in evaluation["segments"]
         ).set_index("segment")
 
+    def partitions(self, run: VersionLike) -> pd.DataFrame:
+        """Returns the model that each value of ``partition_by`` uses, with its rows and scores."""
+        if not (parts := self._evaluation(self._version_of(run))["partitions"]):
+            raise Usage("this model has no partitions", "Train it with partition_by.")
+        return to_frame(parts).set_index("value")
+
     def test_predictions(self, run: VersionLike) -> pd.DataFrame:
         """Returns the test rows' time, keys, label and prediction, which give the run's metrics.
 
@@ -76,6 +82,8 @@ class InspectionMethods(ModelMethods):
 
     def fitted_model(self, run: VersionLike, *, held_out: bool = False) -> Any:
         """Returns an XGBoost or LightGBM booster, a PyTorch module or an ONNX Runtime session.
+
+        With partitions, it returns a dict of boosters by value. The global one has the key None.
 
         Args:
             run: The result of ``train``, a run ID or a version.

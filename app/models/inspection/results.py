@@ -2,6 +2,8 @@
 
 from typing import Any, TypedDict
 
+from tondo.training.results import PartitionResult
+
 ROW_INDEX = "__row"
 """The column with each explained row's index among the test rows."""
 
@@ -32,6 +34,7 @@ class VersionEvaluation(TypedDict):
     metric: str
     importances: list[InputImportance]
     segments: list[SegmentMetrics]
+    partitions: list[PartitionResult]
 
 
 class WrittenTestRows(TypedDict):

@@ -34,7 +34,7 @@ def test_a_batch_equals_a_request(seed):
     chain = Chain.from_data({"parts": parts, "weights": choice([{}, {"p1": 3.0, "p2": 1.0}])})
     shape = SimpleNamespace(keys=(), shared=(), fields=[compile_field(*f) for f in TYPES.items()])
     request = Request(tuple(Row({}, row) for row in rows), None)
-    run = ChainRun(chain, request, {part.name: shape for part in chain.parts})
+    run = ChainRun(chain, request, lambda _: shape)
     table = pa.Table.from_pylist(rows)
     batch = ChainBatch(chain, lambda: iter([table[:11], table[11:]]), {"p0": 1, "p1": 2, "p2": 3})
     for part in chain.parts:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import patch
 
 import jsonschema
 import pytest
@@ -12,6 +13,7 @@ from tests.unit.conftest import BODY
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.openapi import prediction_schema
+from tondo.serving.predictor import Predictor
 from tondo.serving.results import PredictionResponse
 
 PATH = "/v1/models/both/predict"
@@ -109,3 +111,20 @@ def test_a_chain_cannot_be_streamed(replica: Any) -> None:
     """A stream retries after overload, which would log the earlier parts twice."""
     serve(replica, {"name": "one", "model": "a"})
     assert replica.raw(PATH, "application/x-ndjson", b"{}\n")[0] == 404
+
+
+@pytest.mark.parametrize(
+    "when", [{"dest": ["MIA"]}, {"one": [0, 3], "dest": ["MIA"]}, {"one": [3, 4]}]
+)
+def test_a_part_that_is_not_ready_fails_only_its_rows(replica: Any, when: dict[str, Any]) -> None:
+    serve(replica, {"name": "one", "model": "a"}, {"name": "two", "model": "gone", "when": when})
+    assert replica.ask(PATH, row(dest="BOS"))[2]["predictions"] == [2.5]
+    assert replica.ask(PATH, row(dest="MIA"))[0] == (503 if "dest" in when else 200)
+
+
+def test_a_part_is_loaded_when_a_row_needs_it(replica: Any) -> None:
+    cities = {"a": "BOS", "b": "MIA", "c": "ORD"}
+    serve(replica, *({"name": n, "model": n, "when": {"dest": [c]}} for n, c in cities.items()))
+    with patch.object(Predictor, "model", autospec=True, side_effect=Predictor.model) as model:
+        assert replica.ask(PATH, row(dest="MIA"))[2]["predictions"] == [3.5]
+    assert {call.args[1] for call in model.call_args_list} == {"b"}

@@ -27,7 +27,9 @@ def test_a_fallback_or_another_arm_gets_the_id():
 def test_a_part_of_a_chain_gets_the_id():
     shapes = {key: shape_for(key) for key in KEYS}
     chain = Chain(tuple(ChainPart(key, key) for key in KEYS), {})
-    _, request = ChainRun(chain, REQUEST, shapes).build_part_request(chain.parts[1])
+    _, request = ChainRun(chain, REQUEST, lambda part: shapes[part.name]).build_part_request(
+        chain.parts[1]
+    )
     assert shapes["card"].rows(request) == [KEYS]
 
 

@@ -56,6 +56,6 @@ def test_chains_and_fallbacks_accept_such_a_key_too():
     shape = request_shape(plan((int, int), (None, None)))
     request = read_request({"entities": {}, "request": {"a": 7, "z": 1}})
     part = ChainPart("only", "m")
-    _, for_part = ChainRun(Chain((part,), {}), request, {"only": shape}).build_part_request(part)
+    _, for_part = ChainRun(Chain((part,), {}), request, lambda _: shape).build_part_request(part)
     for each in (for_part, restrict_request(request, shape)):
         assert shape.rows(each) == [{"a": 7, "z": 1}]

@@ -18,7 +18,7 @@ from tondo.training.package.child import BUSY_HINT
 from tondo.training.package.devices import CPU, GpuRefused, serving_refusal
 from tondo.training.package.operating_system import preload_library
 from tondo.training.package.reasons import summarize_error
-from tondo.training.package.runtimes.port import Runtime, SortedQuantilesRuntime
+from tondo.training.package.runtimes.port import Runtime, with_sorted_quantiles
 
 FILES = {
     "lightgbm": "model.txt",
@@ -58,8 +58,22 @@ def open_runtime(
         raise DamagedData(
             message, install_hint(error) or "Retrain or reimport the model."
         ) from error
-    needs_sorting = answer.kind == "quantiles" and not answer.is_single
-    return SortedQuantilesRuntime(runtime, answer) if needs_sorting else runtime
+    return with_sorted_quantiles(runtime, answer)
+
+
+def open_tree_model(kind: str, content: bytes) -> Runtime:
+    """Loads flattened trees, or a tree library's model, from trusted bytes."""
+    if kind == "lightgbm":
+        from tondo.training.package.runtimes.lightgbm import LightGBMRuntime
+
+        return LightGBMRuntime(content)
+    if kind == "trees":
+        from tondo.training.package.runtimes.trees import open_trees
+
+        return open_trees(content)
+    from tondo.training.package.runtimes.xgboost import XGBoostRuntime
+
+    return XGBoostRuntime(content)
 
 
 @contextmanager
@@ -95,10 +109,6 @@ def preload_runtime(folder: Path) -> None:
 def _create_runtime(kind: str, path: Path, answer: Answer, device: str) -> Runtime:
     if device != CPU:
         check_gpu_support(kind, path.parent)
-    if kind == "lightgbm":
-        from tondo.training.package.runtimes.lightgbm import LightGBMRuntime
-
-        return LightGBMRuntime(path)
     if kind == "onnx":
         return _open_onnx(path, answer, device)
     if kind == "python":
@@ -110,13 +120,7 @@ def _create_runtime(kind: str, path: Path, answer: Answer, device: str) -> Runti
         from tondo.training.package.runtimes.torch import TorchRuntime
 
         return TorchRuntime(path, device)
-    if kind == "trees":
-        from tondo.training.package.runtimes.trees import open_trees
-
-        return open_trees(path)
-    from tondo.training.package.runtimes.xgboost import XGBoostRuntime
-
-    return XGBoostRuntime(path)
+    return open_tree_model(kind, path.read_bytes())
 
 
 def _open_onnx(path: Path, answer: Answer, device: str) -> Runtime:
@@ -167,6 +171,7 @@ __all__ = [
     "Runtime",
     "check_gpu_support",
     "open_runtime",
+    "open_tree_model",
     "preload_runtime",
     "temporary_model",
 ]

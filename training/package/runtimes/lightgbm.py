@@ -16,8 +16,8 @@ from tondo.training.package.runtimes.port import Runtime
 class LightGBMRuntime(Runtime):
     """Runs a LightGBM model on a single thread."""
 
-    def __init__(self, path: Path) -> None:
-        self._booster = lightgbm.Booster(model_str=path.read_text())
+    def __init__(self, content: bytes) -> None:
+        self._booster = lightgbm.Booster(model_str=content.decode())
 
     def predict(self, matrix: Matrix) -> Floats:
         if not len(matrix):  # LightGBM refuses an empty matrix

@@ -34,6 +34,10 @@ class Runtime(Protocol):
         """Reads a clock that advances by the CPU time of this thread's calls, wherever they run."""
         return thread_time_ns()
 
+    def load_parts(self) -> None:
+        """Loads what would otherwise be loaded when a row needs it."""
+        return
+
     def process_memory_bytes(self) -> int:
         """Returns the memory used by the model's dedicated process, or 0 if it has none."""
         return 0
@@ -71,3 +75,12 @@ class SortedQuantilesRuntime(Runtime):
 
     def health_warning(self) -> str:
         return self.unordered.health_warning()
+
+    def load_parts(self) -> None:
+        self.unordered.load_parts()
+
+
+def with_sorted_quantiles(runtime: Runtime, answer: Answer) -> Runtime:
+    """Wraps a runtime if it predicts several quantiles."""
+    needs_sorting = answer.kind == "quantiles" and not answer.is_single
+    return SortedQuantilesRuntime(runtime, answer) if needs_sorting else runtime

@@ -7,12 +7,10 @@ the number of trees.
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
-from safetensors import safe_open
 from safetensors.numpy import load
 
 from tondo.features.compiled import native
@@ -31,12 +29,11 @@ _BATCH_SIZE = 1 << 16
 """The maximum trees × rows per batch, so that the data stays in the CPU cache."""
 
 
-def open_trees(path: Path) -> Runtime:
+def open_trees(content: bytes) -> Runtime:
     """Loads flattened trees with the native extension, falling back to NumPy."""
-    trees = TreesRuntime(path) if native is None else CompiledTrees(path)
-    with safe_open(path, "numpy") as file:
-        names = file.keys()
-    return RankedTrees(trees, load(path.read_bytes())) if THRESHOLDS in names else trees
+    arrays = load(content)
+    trees = TreesRuntime(arrays) if native is None else CompiledTrees(arrays)
+    return RankedTrees(trees, arrays) if THRESHOLDS in arrays else trees
 
 
 class RankedTrees(Runtime):
@@ -69,8 +66,7 @@ def rank_keys(columns: Ints, values: npt.NDArray[Any]) -> npt.NDArray[np.complex
 class CompiledTrees(Runtime):
     """A native implementation of TreesRuntime with identical results."""
 
-    def __init__(self, path: Path) -> None:
-        arrays = load(path.read_bytes())
+    def __init__(self, arrays: dict[str, Any]) -> None:
         tree_count, depth, transform_index, *_ = arrays["about"].tolist()
         self._transform = TRANSFORMS[transform_index]
         self._parts = len(arrays["base"])
@@ -98,8 +94,7 @@ class TreesRuntime(Runtime):
     than ``split``, and to ``left + 1`` otherwise. A leaf points to itself and stores a ``score``.
     """
 
-    def __init__(self, path: Path) -> None:
-        arrays = load(path.read_bytes())
+    def __init__(self, arrays: dict[str, Any]) -> None:
         # NumPy indexes by int64 and would convert other types on every call.
         self._column = arrays["column"].astype(np.int64)
         self._left = arrays["left"].astype(np.int64)

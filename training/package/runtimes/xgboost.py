@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -13,9 +14,12 @@ import xgboost
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.runtimes.port import Runtime
 from tondo.training.package.runtimes.xgboost_trees import OBJECTIVE_TRANSFORMS
-from tondo.training.package.structure import read_booster
 from tondo.training.package.structure.ubjson import read_ubjson
 from tondo.training.package.xgboost_files import select_classes, tree_section
+
+_LEVELS_PATTERN = re.compile(
+    rb"quantile_alpha.{1,16}?[\[(]([\d.eE+\-, ]+,[\d.eE+\-, ]+)[\])]", re.DOTALL
+)
 
 
 class XGBoostRuntime(Runtime):
@@ -24,8 +28,8 @@ class XGBoostRuntime(Runtime):
     Verify the digest first, because XGBoost's parser can crash on a damaged file.
     """
 
-    def __init__(self, path: Path) -> None:
-        self._booster = open_booster(path, nthread=1)
+    def __init__(self, content: bytes) -> None:
+        self._booster = _parse_booster(content, nthread=1)
         self._booster.set_param({"nthread": 1})
         objective = orjson.loads(self._booster.save_config())["learner"]["objective"]["name"]
         # XGBoost would sort a row's quantiles, which the answer does for every runtime.
@@ -40,14 +44,15 @@ class XGBoostRuntime(Runtime):
 
 def open_booster(path: Path, **parameters: int) -> xgboost.Booster:
     """Loads a model, also one from an earlier XGBoost whose quantile levels are not ascending."""
-    content = path.read_bytes()
-    if b"quantile_alpha" in content:
-        objective = read_booster(path)["learner"]["objective"]
-        levels = objective.get("quantile_loss_param", {}).get("quantile_alpha", "")
-        if "," in levels:
-            # The length stays the same, which UBJSON needs. Only further training reads the levels.
-            ascending = ",".join(sorted(levels[1:-1].split(","), key=float))
-            content = content.replace(levels.encode(), f"[{ascending}]".encode())
+    return _parse_booster(path.read_bytes(), **parameters)
+
+
+def _parse_booster(content: bytes, **parameters: int) -> xgboost.Booster:
+    if match := _LEVELS_PATTERN.search(content):
+        levels = match[1].decode()
+        # The length stays the same, which UBJSON needs. Only further training reads the levels.
+        ascending = ",".join(sorted(levels.split(","), key=float))
+        content = content[: match.start(1) - 1] + f"[{ascending}]".encode() + content[match.end() :]
     return xgboost.Booster(parameters, model_file=bytearray(content))
 
 

@@ -11,7 +11,11 @@ from tondo.features.errors import DamagedData
 
 _NUMBER_FORMATS = {b"i": "b", b"U": "B", b"I": "h", b"l": "i", b"L": "q", b"d": "f", b"D": "d"}
 """Maps numeric type markers to ``struct`` format codes. All values are big-endian."""
-_LITERALS = {b"Z": None, b"T": True, b"F": False}
+_NUMBERS = {marker[0]: struct.Struct(f">{code}") for marker, code in _NUMBER_FORMATS.items()}
+_DTYPES = {marker[0]: np.dtype(f">{code}") for marker, code in _NUMBER_FORMATS.items()}
+_SIZES = {marker: each for marker, each in _NUMBERS.items() if marker not in b"dD"}
+_STRING, _OBJECT, _OBJECT_END, _ARRAY, _ARRAY_END, _TYPE, _COUNT = b"S{}[]$#"
+_LITERALS = {ord("Z"): None, ord("T"): True, ord("F"): False}
 _MAX_DEPTH = 32
 
 
@@ -20,89 +24,66 @@ def read_ubjson(content: bytes) -> Any:
 
     Raises DamagedData if the content is truncated, invalid or nested too deeply.
     """
-    parser = _UbjsonParser(content)
-    value = parser.value(parser.read_marker(), 0)
-    if parser.left:
-        raise DamagedData(f"{parser.left} unexpected bytes follow the end of the model")
+    try:
+        value, end = _read_value(content, 0, 0)
+    except IndexError, struct.error:
+        raise DamagedData("the file is truncated") from None
+    if end < len(content):
+        raise DamagedData(f"{len(content) - end} unexpected bytes follow the end of the model")
     return value
 
 
-class _UbjsonParser:
-    def __init__(self, content: bytes) -> None:
-        self._content = content
-        self._offset = 0
-
-    @property
-    def left(self) -> int:
-        return len(self._content) - self._offset
-
-    def read_marker(self) -> bytes:
-        return self._read_bytes(1)
-
-    def value(self, marker: bytes, depth: int) -> Any:
-        if depth > _MAX_DEPTH:
-            raise DamagedData(f"the data is nested deeper than {_MAX_DEPTH} levels")
-        if marker in _NUMBER_FORMATS:
-            return self._read_number(marker)
-        if marker in _LITERALS:
-            return _LITERALS[marker]
-        if marker == b"S":
-            return self._read_string()
-        if marker == b"{":
-            return self._read_object(depth)
-        if marker == b"[":
-            return self._read_array(depth)
-        raise DamagedData(f"invalid type marker {marker!r} at byte {self._offset - 1}")
-
-    def _read_bytes(self, size: int) -> bytes:
-        if not 0 <= size <= self.left:
-            raise DamagedData(f"the file is truncated: {size} bytes needed, {self.left} left")
-        self._offset += size
-        return self._content[self._offset - size : self._offset]
-
-    def _read_number(self, marker: bytes) -> Any:
-        struct_format = f">{_NUMBER_FORMATS[marker]}"
-        return struct.unpack(struct_format, self._read_bytes(struct.calcsize(struct_format)))[0]
-
-    def _read_size(self) -> int:
-        marker = self.read_marker()
-        if marker not in _NUMBER_FORMATS or marker in b"dD":
-            raise DamagedData(f"{marker!r} is not a valid size type")
-        return int(self._read_number(marker))
-
-    def _read_string(self) -> str:
-        return self._read_bytes(self._read_size()).decode()
-
-    def _read_object(self, depth: int) -> dict[str, Any]:
-        values: dict[str, Any] = {}
-        while self._content[self._offset : self._offset + 1] != b"}":
-            name = self._read_string()
-            if name in values:
-                raise DamagedData(f"duplicate key {name!r}")
-            values[name] = self.value(self.read_marker(), depth + 1)
-        self._offset += 1
-        return values
-
-    def _read_array(self, depth: int) -> Any:
-        marker = self.read_marker()
-        if marker == b"$":
-            return self._read_typed_array()
-        if marker == b"#":
-            size = self._read_size()
-            if not 0 <= size <= self.left:
-                raise DamagedData(f"invalid array length {size}: only {self.left} bytes remain")
-            return [self.value(self.read_marker(), depth + 1) for _ in range(size)]
-        values = []
-        while marker != b"]":
-            values.append(self.value(marker, depth + 1))
-            marker = self.read_marker()
-        return values
-
-    def _read_typed_array(self) -> Any:
-        kind = self.read_marker()
-        if kind not in _NUMBER_FORMATS or self.read_marker() != b"#":
+# A model has thousands of short arrays, so these make few calls. Each returns the next offset too.
+def _read_value(content: bytes, at: int, depth: int) -> tuple[Any, int]:
+    if depth > _MAX_DEPTH:
+        raise DamagedData(f"the data is nested deeper than {_MAX_DEPTH} levels")
+    marker, at = content[at], at + 1
+    if marker == _ARRAY:
+        if content[at] != _TYPE:
+            return _read_list(content, at, depth)
+        if (dtype := _DTYPES.get(content[at + 1])) is None or content[at + 2] != _COUNT:
+            kind = content[at + 1 : at + 2]
             raise DamagedData(
                 f"invalid typed array of {kind!r}: expected a numeric type and a count"
             )
-        dtype = np.dtype(f">{_NUMBER_FORMATS[kind]}")
-        return np.frombuffer(self._read_bytes(self._read_size() * dtype.itemsize), dtype)
+        size, at = _read_size(content, at + 3, dtype.itemsize)
+        return np.frombuffer(content, dtype, size, at), at + size * dtype.itemsize
+    if marker == _OBJECT:
+        return _read_object(content, at, depth)
+    if marker == _STRING:
+        size, at = _read_size(content, at)
+        return content[at : at + size].decode(), at + size
+    if number := _NUMBERS.get(marker):
+        return number.unpack_from(content, at)[0], at + number.size
+    if marker in _LITERALS:
+        return _LITERALS[marker], at
+    raise DamagedData(f"invalid type marker {content[at - 1 : at]!r} at byte {at - 1}")
+
+
+def _read_size(content: bytes, at: int, item_bytes: int = 1) -> tuple[int, int]:
+    if (number := _SIZES.get(content[at])) is None:
+        raise DamagedData(f"{content[at : at + 1]!r} is not a valid size type")
+    size, at = number.unpack_from(content, at + 1)[0], at + 1 + number.size
+    if not 0 <= size * item_bytes <= len(content) - at:
+        needed, left = size * item_bytes, len(content) - at
+        raise DamagedData(f"the file is truncated: {needed} bytes needed, {left} left")
+    return size, at
+
+
+def _read_object(content: bytes, at: int, depth: int) -> tuple[dict[str, Any], int]:
+    values: dict[str, Any] = {}
+    while content[at] != _OBJECT_END:
+        size, at = _read_size(content, at)
+        if (name := content[at : at + size].decode()) in values:
+            raise DamagedData(f"duplicate key {name!r}")
+        values[name], at = _read_value(content, at + size, depth + 1)
+    return values, at + 1
+
+
+def _read_list(content: bytes, at: int, depth: int) -> tuple[list[Any], int]:
+    size, at = _read_size(content, at + 1) if content[at] == _COUNT else (None, at)
+    values: list[Any] = []
+    while content[at] != _ARRAY_END if size is None else len(values) < size:
+        value, at = _read_value(content, at, depth + 1)
+        values.append(value)
+    return values, at + (size is None)

@@ -10,6 +10,7 @@ from tondo.app.data.features import load_version_package
 from tondo.app.errors import DamagedData
 from tondo.app.governance.erasure.service import feature_values
 from tondo.app.governance.erasure.service.scope import ErasureScope
+from tondo.training.definition.partitions import PARTITION_OUTPUT, partition_field
 from tondo.training.package import Package, load_package
 from tondo.training.package.output_definitions import (
     gathered_keys,
@@ -21,11 +22,11 @@ def packages_with_key(scope: ErasureScope) -> Iterator[str]:
     platform = scope.platform
     with platform.gallery() as registry:
         for family in registry.families():
-            if not feature_values.input_key_features(
-                scope.lineage, family, scope.model(family).erased
-            ):
-                continue
-            for version in registry.list(family):
+            erased = scope.model(family).erased
+            has_key_features = feature_values.input_key_features(scope.lineage, family, erased)
+            for version in registry.list(family) if has_key_features or erased else ():
+                if not (has_key_features or version.lineage.parameters.get("partition_by")):
+                    continue
                 if version.framework == "language":  # an adapter has only weights and a template
                     continue
                 try:
@@ -51,6 +52,8 @@ def _has_key(scope: ErasureScope, family: str, package: Package) -> bool:
         if _has_key(scope, family, towers):
             return True
     values = feature_values.input_key_features(scope.lineage, family, scope.model(family).erased)
+    if (partition_field(package.plan),) in scope.model(family).erased:
+        values[PARTITION_OUTPUT] = True
     subject = scope.subject.with_key_columns(()).with_feature_columns(values)
     if pc.any(subject.row_mask(package.samples())).as_py():
         return True

@@ -58,4 +58,5 @@ def describe_evaluation(platform: MetadataStores, version: ModelVersion) -> Vers
             for row in sort_by_importance(page["features"])
         ],
         "segments": [*segments.values()],
+        "partitions": partitions["parts"] if (partitions := page.get("partitions")) else [],
     }

@@ -44,6 +44,7 @@ from tondo.training.caching.cache import StepCache
 from tondo.training.candidates.resolution import ranker_plan
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame, read_split_columns
+from tondo.training.definition.partitions import with_partition_output
 from tondo.training.gallery import Gallery
 from tondo.training.gates import comparison
 from tondo.training.package import Package
@@ -85,7 +86,7 @@ class RowSource:
         library, model = self._library(), self.model
         plans = {name: resolve(library, name) for name in (model.service, *model.baselines)}
         if model.candidates is None:
-            return plans
+            return {name: with_partition_output(model, plan) for name, plan in plans.items()}
         columns = (model.columns or {}).values()
         return {name: ranker_plan(model.candidates, plan, columns) for name, plan in plans.items()}
 

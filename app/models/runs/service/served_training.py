@@ -33,7 +33,9 @@ from tondo.features.reading.files import file_digest
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame, refit_mask
+from tondo.training.definition.partitions import PARTITION_OUTPUT, without_partition_output
 from tondo.training.gallery import Gallery, having
+from tondo.training.package.columns import compute_column, output_types, resolve_refs
 from tondo.training.rows.labeled_spine import LabeledSpine
 from tondo.training.rows.spine import read_spine, spine_table
 
@@ -63,13 +65,18 @@ def build_served_frame(
         spine = read_spine(model, rows, snapshots[model.spine.place], plans, sources)
     else:
         spine, snapshots = labeled_spine.rows, dict(labeled_spine.snapshots)
-    tables, logged_rows = logged_features(lake, plan, versions)
+    tables, logged_rows = logged_features(lake, without_partition_output(plan), versions)
     joined_rows = None if logged_rows is None else join_log(spine, model.spine.served, logged_rows)
     if joined_rows is None or not joined_rows.num_rows:
         raise BadInput(
             f"no row in {model.spine.place} matches a logged request for service {plan.name!r}",
             f"Store each prediction's request_id in {model.spine.served!r}.",
         )
+    if plan.outputs[-1].column == PARTITION_OUTPUT:  # other versions have not logged it
+        expr = resolve_refs(plan.requests[-1].derived[0][1])
+        schema = {**plan.key_columns, **plan.request_columns, **output_types(plan)}
+        values = compute_column(expr, schema, joined_rows)
+        joined_rows = joined_rows.append_column(PARTITION_OUTPUT, values)
     if model.refits_all:
         joined_rows = joined_rows.filter(refit_mask(model, joined_rows))
     path = folder / SERVED_FEATURES_FILE
@@ -103,7 +110,9 @@ def compatible_versions(
         if version.service == plan.name:  # searches ignore case
             name = (version.family, version.version)
             version_plan = load_version_plan(platform.artifacts(), gallery, name)
-            if version_plan is not None and plan_covers(version_plan, plan):
+            if version_plan is not None and plan_covers(
+                version_plan, without_partition_output(plan)
+            ):
                 versions.add(name)
     return versions
 

@@ -239,6 +239,8 @@ def with_import_metadata(
         baselines=(),
         refit=refit,
         start_from="",
+        partition_by="",
+        min_rows=None,
         module=None,
         loss=None,
         encodings={},

@@ -41,6 +41,7 @@ from tondo.features.online.recomputing.backfills import with_joined_views
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import short_name
 from tondo.serving.errors import Forbidden
+from tondo.training.definition.partitions import PARTITION_VIEW
 from tondo.training.gallery import ModelVersion
 from tondo.training.gates.import_leakage import IMPORTED_KEY
 from tondo.training.package import Package
@@ -207,6 +208,7 @@ class ProjectComparison:
             added -= {o.column for o in resolve(self._platform.library(), version.service).outputs}
         if added:
             reasons.append(f"{version.name} does not read {_list(select_outputs(plan, added))}")
+        outputs += [each for each in served.values() if each.view == PARTITION_VIEW]
         if lost := model_inputs(package) - {output.column for output in outputs}:
             names = _list(select_outputs(package.plan, lost))
             reasons.append(

@@ -29,6 +29,7 @@ from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.project_folders import find_import_roots
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame
+from tondo.training.definition.partitions import with_partition_output
 from tondo.training.gallery import MemoryGallery
 from tondo.training.gates.learned_rows import (
     TRAINING_CUTOFF_KEY,
@@ -111,7 +112,8 @@ def _build_frame(
     known_until: int | None,
 ) -> tuple[CanvasModel, TrainingFrame]:
     """Returns the model with fixed periods, and the rows that ``tondo train`` would give it."""
-    lake, plan, sources = platform.lake(), resolve(library, model.service), library.sources()
+    lake, sources = platform.lake(), library.sources()
+    plan = with_partition_output(model, resolve(library, model.service))
     model, labeled_spine = with_applied_sources(model, sources), None
     for name in model.spine.tables():
         check_derived_table(platform, name)

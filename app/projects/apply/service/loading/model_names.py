@@ -18,6 +18,7 @@ from tondo.features.findings import Finding
 from tondo.features.language.derivation import error_context
 from tondo.features.language.expressions import Col, Ref, walk
 from tondo.features.values.naming import did_you_mean
+from tondo.training.definition.partitions import with_partition_output
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel, Spine
@@ -43,6 +44,7 @@ def check_model_names(
         warnings += _baseline_warnings(model, services)
         if (plan := plans.get(model.service)) is None:
             continue
+        with_partition_output(model, plan)
         for finding in _unknown_inputs(model, plan, library):
             raise DefinitionError(f"ModelFamily/{model.family}: {finding.message}", finding.hint)
         monitors = [
