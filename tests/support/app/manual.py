@@ -19,7 +19,8 @@ GUIDES = (
     *("getting-started", "own-data"),
     *(f"guides/{name}" for name in ("training", "tuning", "ray-jobs", "neural-networks")),
     *("guides/import-model", "guides/registry", "guides/serving", "reference/serving"),
-    *(f"guides/{name}" for name in ("rollouts", "experiments", "automation", "monitoring")),
+    *(f"guides/{name}" for name in ("rollouts", "experiments", "automation")),
+    *("guides/nightly-scoring", "guides/monitoring"),
     *(f"guides/{name}" for name in ("alerts", "streams", "gateway", "prompts", "guardrails")),
     *(f"operate/{name}" for name in ("teams", "scaling", "audit", "backup", "erasure")),
 )
