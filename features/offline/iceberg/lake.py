@@ -46,7 +46,7 @@ from tondo.features.offline.iceberg.metadata_store import (
     get_current_snapshot,
 )
 from tondo.features.offline.iceberg.pending import PendingFiles, count_nulls
-from tondo.features.offline.iceberg.planning import ManifestCache, plan_data_files
+from tondo.features.offline.iceberg.planning import ManifestCache, current_cache, plan_data_files
 from tondo.features.offline.iceberg.publishing import CatalogPublisher
 from tondo.features.offline.iceberg.relocation import relocate
 from tondo.features.offline.iceberg.rewriting import FileSwap, compact_table, replace_rows
@@ -146,7 +146,7 @@ class IcebergLake:
     def with_manifest_cache(self) -> IcebergLake:
         """Returns this lake with a cache for one job's repeated scans. The cache has no limit."""
         lake = object.__new__(type(self))  # copy.copy would reconnect, because of __reduce__
-        vars(lake).update(vars(self), _manifests=ManifestCache())
+        vars(lake).update(vars(self), _manifests=current_cache())
         return lake
 
     def create(self, table: TableSpec) -> None:
@@ -468,7 +468,7 @@ class IcebergLake:
             snapshot = latest_snapshot.snapshot_id
         elif table.snapshot_by_id(snapshot) is None:
             raise snapshot_not_found_error(name, snapshot)
-        cache = self._manifests or ManifestCache()
+        cache = self._manifests or current_cache()
         with translate_storage_errors(name):
             data_files = plan_data_files(table, snapshot, pushdown_filter(where), cache)
         data_files.sort(key=lambda file: str(file.file_path))

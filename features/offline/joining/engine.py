@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,7 @@ from tondo.features.offline.joining.external_events import (
     build_scan_conditions,
     copy_external_events,
     query_time_span,
+    recent_files,
 )
 from tondo.features.offline.joining.join_work import JoinJob
 from tondo.features.offline.joining.snapshots import (
@@ -38,7 +40,7 @@ from tondo.features.offline.joining.staged_join import (
     refine_bucket_count,
     staged_join,
 )
-from tondo.features.offline.lake import Lake, with_manifest_cache
+from tondo.features.offline.lake import Condition, Lake, with_manifest_cache
 from tondo.features.offline.outputs import (
     check_output,
     remote_scratch_dir,
@@ -57,6 +59,7 @@ MAX_IN_MEMORY_SPINE_ROWS = 1_000_000
 """The maximum number of spine rows for an in-memory join."""
 MAX_THREADS = 8
 """The maximum number of concurrent tasks per process, which limits memory use."""
+_EVENTS_PER_ROW = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,12 +130,21 @@ def run_join(
             open_table, plan, lake, snapshot_ids, spine, time_column, inclusive, run, scratch_folder
         )
         files_by_source = list_source_files(plan, lake, snapshot_ids, external_files)
-        event_count = (
-            sum(files.rows for files in files_by_source.values()) if files_by_source else 0
-        )
-        is_small = (
-            event_count <= IN_MEMORY_ROWS and _count_spine_rows(spine) <= MAX_IN_MEMORY_SPINE_ROWS
-        )
+        event_count = sum(files.rows for files in (files_by_source or {}).values())
+        spine_count = _count_spine_rows(spine)
+        # A few rows often need only recent events. Finding that out takes a pass over the spine.
+        if files_by_source and event_count > max(IN_MEMORY_ROWS, _EVENTS_PER_ROW * spine_count):
+            span = query_time_span(spine, plan, time_column, plan.lag) if spine_count else None
+            for name in files_by_source.keys() - external_files.keys() if span else ():
+                source = (views := plan.views_of(name))[0].view.source
+                table, snapshot = open_table(source, lake, snapshot_ids), snapshot_ids[source.table]
+                list_files = partial(_list_files, lake, source.table, snapshot)
+                external_files[name] = recent_files(
+                    table, snapshot, views, span, inclusive, list_files
+                )
+            files_by_source |= external_files
+            event_count = sum(files.rows for files in files_by_source.values())
+        is_small = event_count <= IN_MEMORY_ROWS and spine_count <= MAX_IN_MEMORY_SPINE_ROWS
         if files_by_source is None or (is_small and not always_staged):
             rows = pa.concat_tables(spine_parts(spine, plan, time_column))
             joined_table = join_table(
@@ -149,7 +161,7 @@ def run_join(
             starts = range(0, joined_table.num_rows or 1, PART_ROWS)
             count = write_tables(out, (joined_table.slice(start, PART_ROWS) for start in starts))
         else:
-            row_total = max(event_count, _count_spine_rows(spine))
+            row_total = max(event_count, spine_count)
             buckets = choose_bucket_count(row_total, workers, task_rows)
             if small_tasks:
                 buckets = refine_bucket_count(buckets, row_total, plan, files_by_source)
@@ -172,7 +184,7 @@ def join_table(
 ) -> pa.Table:
     """Runs a point-in-time join in memory and returns the result.
 
-    ``outside`` maps external sources to their already copied events. Errors and NaNs are counted in
+    ``outside`` maps sources to files with all the events needed. Errors and NaNs are counted in
     ``bad``.
     """
     snapshot_ids, external_files = resolve_snapshots(plan, lake, snapshots), outside or {}
@@ -199,18 +211,21 @@ def list_source_files(
 
     ``external_files`` maps external sources to their copied files.
     """
-    list_files = getattr(lake, "files", None)
-    if list_files is None:
+    if not hasattr(lake, "files"):
         return None
-    files_by_source = dict(external_files)
-    for name, (source, _) in columns_by_source(plan).items():
-        if name not in external_files:
-            snapshot = snapshots[source.table]
-            files = list_files(source.table, snapshot=snapshot) if snapshot else []
-            spec = lake.describe(source.table).spec
-            events = tuple(EventFile(file.path, file.rows, file.bucket) for file in files)
-            files_by_source[name] = EventFiles(events, spec.bucket_by, spec.buckets)
-    return files_by_source
+    return {
+        name: external_files.get(name) or _list_files(lake, source.table, snapshots[source.table])
+        for name, (source, _) in columns_by_source(plan).items()
+    }
+
+
+def _list_files(
+    lake: Any, table: str, snapshot: int, where: Sequence[Condition] = ()
+) -> EventFiles:
+    files = lake.files(table, snapshot=snapshot, where=where) if snapshot else []
+    spec = lake.describe(table).spec
+    events = tuple(EventFile(file.path, file.rows, file.bucket) for file in files)
+    return EventFiles(events, spec.bucket_by, spec.buckets)
 
 
 def count_join_rows(plan: ServicePlan, lake: Lake, spine: pa.Table | str | Path) -> int:

@@ -24,7 +24,7 @@ from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.external.opening import open_external
-from tondo.features.offline.joining.repeated_ids import ReadBatches, read_needed_events
+from tondo.features.offline.joining.repeated_ids import ReadBatches, RecentIds, read_needed_events
 from tondo.features.offline.joining.spine import spine_parts
 from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.lake import Condition, Lake
@@ -223,8 +223,34 @@ def build_scan_conditions(
     return conditions
 
 
+def recent_files(
+    table: EventTable,
+    snapshot: int,
+    views: Sequence[ViewPlan],
+    span: TimeSpan,
+    inclusive: bool,
+    list_files: Callable[[Sequence[Condition]], EventFiles],
+) -> EventFiles:
+    """Lists the files of a lake table that have the events which one source's views need."""
+    source, where = views[0].view.source, build_scan_conditions(views, span, inclusive)
+    files, start = list_files(where), _earliest_event_time(views, span[0])
+    if start is None or _age_of_copies(source) is not None:
+        return files
+    recent = list_files([*where, Condition(source.event_time, ">=", start)])
+    if 2 * recent.rows > files.rows:  # reading the ids first would cost more than it saves
+        return files
+    ids = RecentIds(partial(table.pieces, snapshot), source, where, start)
+    if (first_time := ids.first_copy_time(by_range=True)) == start:
+        return recent
+    return list_files([*where, Condition(source.event_time, ">=", first_time)])
+
+
 def external_ranges(
-    plans: Iterable[ServicePlan], spine: pa.Table | str | Path, time_column: str
+    plans: Iterable[ServicePlan],
+    spine: pa.Table | str | Path,
+    time_column: str,
+    *,
+    includes_lake: bool = False,
 ) -> dict[str, list[Condition]]:
     """Returns the event times that joins needed, for each external table with only windows on it.
 
@@ -232,7 +258,7 @@ def external_ranges(
     """
     spans, unbounded = defaultdict[Source, list[TimeSpan]](list), set[str]()
     for plan in plans:
-        views = [each for each in plan.views if each.view.source.at is not None]
+        views = [each for each in plan.views if includes_lake or each.view.source.at is not None]
         if not views or (span := query_time_span(spine, plan, time_column, plan.lag)) is None:
             continue
         for view in views:

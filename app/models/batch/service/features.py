@@ -68,7 +68,7 @@ class BatchJoin:
         lake, snapshots = self.platform.lake(), self.snapshots
         views, ranges = (
             (each.view for each in plan.views),
-            external_ranges([plan], rows, self.time_column),
+            external_ranges([plan], rows, self.time_column, includes_lake=True),
         )
         yield from empty_feature_remarks(plan, out)
         yield from expired_join_warnings(self.platform, plan, rows, self.time_column, snapshots)
