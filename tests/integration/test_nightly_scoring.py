@@ -8,6 +8,7 @@ import pandas as pd
 import pytest
 from sklearn.metrics import roc_auc_score
 
+import tondo.features as f
 from tests.support.app.nightly_shop import (
     FAMILY,
     HISTORY,
@@ -17,10 +18,12 @@ from tests.support.app.nightly_shop import (
     NightlyShop,
     rows_of,
 )
+from tondo import open as open_store
 from tondo.app.errors import DefinitionError
 from tondo.app.models.batch.service.to_table import _TableRun
 from tondo.app.monitoring.quality import PeriodicChecks
 from tondo.features.durations import DAY, HOUR
+from tondo.training import CanvasModel, RollingSplit, Spine
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("tondo_home")]
 DERIVE = 'source: visits, cron: "0 2 * * *"'
@@ -179,3 +182,29 @@ def test_a_run_with_max_wait_starts_without_its_inputs(tmp_path):
                     for n, s in zip("ab", specs, strict=True)
                 }
             )
+
+
+def test_a_forecast_of_all_entities_has_every_horizon_once():
+    today = pd.Timestamp.now("UTC").normalize()
+    days = pd.date_range(end=today - pd.Timedelta(days=9), periods=200)
+    rows = pd.concat(
+        pd.DataFrame({"day": days, "shop": name, "sold": days.day_of_week * 10.0 + len(name)})
+        for name in ("a", "bb")
+    ).reset_index(drop=True)
+    sales, horizon = (
+        f.Source.from_frame("sales", rows, event_time="day"),
+        f.Horizon(f.days(3), step=f.days(1), shortest=f.days(1)),
+    )
+    features = {"weekday": f.last(f.col("sold")).over(f.days(7))}
+    view = f.FeatureView(
+        "selling", entity=f.Entity("shop", key="shop"), source=sales, features=features
+    )
+    spine = Spine(sales, label="sold", label_delay=0, horizon=horizon)
+    split = RollingSplit(train=f.days(100), validate=f.days(30), test=f.days(30))
+    store = open_store()
+    store.ingest(sales, rows)
+    run = store.train(CanvasModel("shop.sold", [view], spine, split, answer="value"), local=True)
+    assert [store.write_predictions(run, None, "lake.plan")["rows"] for _ in range(2)] == [6, 0]
+    plan, start = store.predict_rows(run).to_pandas(), days[-1] + pd.Timedelta(days=1)
+    assert {*plan.made_at} == {start}
+    assert sorted(plan.forecast_time[plan.shop == "a"]) == [*pd.date_range(start, periods=3)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from functools import partial
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -23,6 +24,7 @@ from tondo.features.algebra.state import NEVER
 from tondo.features.batch.timeline import format_time
 from tondo.features.definitions import periods
 from tondo.features.definitions.decoding import from_data
+from tondo.features.definitions.horizon import HORIZON_FIELD, Horizon
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.periods import format_period
 from tondo.features.definitions.schedule import Schedule
@@ -112,6 +114,8 @@ def _known_entities(
     ends = [newest_row(lake, each, now) + 1 for each in sources if not each.has_facts]
     is_old = at is None and ends and NEVER + 1 < max(ends) < now - LOAD_DELAY
     time = max(ends) if is_old else now if at is None else at
+    if is_old and plan.grid:  # the last row describes the period that it starts
+        time = min(now, plan.grid.around(time)[2])
     rows = arrow_schema(keys).empty_table()
     for view, source in zip(views, sources, strict=True):
         check_source_readable(platform, caller, source)
@@ -121,7 +125,6 @@ def _known_entities(
             batch = batch.rename_columns(view.key_columns).select([*keys]).cast(rows.schema)
             rows = pa.concat_tables([rows, batch.drop_null()]).group_by([*keys]).aggregate([])
     rows = rows.sort_by([(key, "ascending") for key in keys])
-    times = pa.repeat(pa.scalar(time, to_arrow("time")), len(rows))
     names = " or ".join(dict.fromkeys(each.name for each in sources))
     note = f"Scored each entity with a row of {names} before {format_time(time)}."
     origin = RowLineage(
@@ -130,7 +133,24 @@ def _known_entities(
         version.family,
     )
     remarks = (Finding("row-selection", note),)
-    return Entities(rows.append_column(EVENT_TIME, times), EVENT_TIME, time, origin, remarks)
+    return Entities(_with_times(rows, plan.horizon, time), EVENT_TIME, time, origin, remarks)
+
+
+def _with_times(keys: pa.Table, horizon: Horizon | None, time: int) -> pa.Table:
+    """A forecast gets a row for each of its horizons, with the time that it is for."""
+
+    def rows_at(row_time: int) -> pa.Table:
+        times = pa.repeat(pa.scalar(row_time, to_arrow("time")), len(keys))
+        return keys.append_column(EVENT_TIME, times)
+
+    if horizon is None:
+        return rows_at(time)
+    return pa.concat_tables(
+        rows_at(int(horizon.forecast_times(np.array([time]), steps)[0])).append_column(
+            HORIZON_FIELD, pa.repeat(horizon.format(steps), len(keys))
+        )
+        for steps in horizon.steps
+    )
 
 
 def _active_entities(

@@ -19,9 +19,11 @@ from tests.support.app.batch_predictions import version as version
 from tests.support.app.nightly_shop import Killed
 from tests.unit.conftest import times
 from tondo.app.installation.pending_erasures import edit_pending
+from tondo.app.installation.table_owners import TABLE_PROJECT_KEY
 from tondo.app.models.batch.service import scoring, to_table
 from tondo.app.models.batch.service.input_rows import InputTable
 from tondo.app.models.batch.service.new_rows import RowIdentity
+from tondo.app.models.batch.service.predicting import output_project
 from tondo.features.durations import DAY, HOUR
 from tondo.features.offline.lake import Condition, TableSpec
 from tondo.features.values.time_ranges import END, START
@@ -150,3 +152,20 @@ def test_rows_that_are_erased_during_a_run_are_not_written(platform, version):
     with patch.object(to_table._TableRun, "_commit", erase_first):
         predict(platform, version, "lake.rows", "lake.scores")
     assert sorted(lake.scan("lake.scores")["dest"].to_pylist()) == ["MIA", "ORD", "XYZ"]
+
+
+@one_model
+def test_a_table_of_an_earlier_release_gets_only_its_missing_rows(platform, version, tmp_path):
+    """Such a table has the columns of a file of predictions, and no record of its runs."""
+    pq.write_table(spine()[:3], tmp_path / "old.parquet")
+    pq.write_table(spine(), tmp_path / "new.parquet")
+    predict(platform, version, tmp_path / "old.parquet", tmp_path / "scores.parquet")
+    old_rows, lake = pq.read_table(tmp_path / "scores.parquet"), platform.lake()
+    lake.create(TableSpec("lake.scores", old_rows.schema))
+    lake.append(
+        "lake.scores",
+        old_rows,
+        summary={TABLE_PROJECT_KEY: output_project(platform, "", version.family)},
+    )
+    assert predict(platform, version, tmp_path / "new.parquet", "lake.scores", "run-2")["rows"] == 2
+    assert lake.scan("lake.scores")["predicted_at"].null_count == 3
