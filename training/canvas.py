@@ -376,7 +376,14 @@ class CanvasModel:
         self._check_refit_settings()
         self._check_offset()
         self._check_ranking_settings()
-        check_partition_fields(self)
+        check_partition_fields(
+            self.family,
+            self.partition_by,
+            self.min_rows,
+            framework=self.framework,
+            kind=self.answer_kind,
+            start_from=self.start_from,
+        )
         if not self.metric:
             object.__setattr__(self, "metric", self.default_metric)
         segment_expressions(self.segments)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from tondo.features.definitions.plan import OutputFeature, RequestPlan, ServicePlan
 from tondo.features.definitions.views import RequestView
@@ -13,9 +13,6 @@ from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
 from tondo.training.definition.kinds import ROW_KINDS
 
-if TYPE_CHECKING:
-    from tondo.training.canvas import CanvasModel
-
 PARTITION_VIEW = "partition_by"
 """The view that turns the value into a string output, unless the service has one."""
 PARTITION_OUTPUT = f"{PARTITION_VIEW}__value"
@@ -23,23 +20,36 @@ DEFAULT_MIN_ROWS = 500
 _DTYPES = ("str", "int", "bool")
 
 
-def check_partition_fields(model: CanvasModel) -> None:
-    """Raises DefinitionError if a model cannot be partitioned as it says."""
-    if not model.partition_by:
-        problem, hint = "min_rows needs partition_by" * (model.min_rows is not None), "Remove it."
-    elif model.min_rows is not None and model.min_rows < 2:
+def check_partition_fields(
+    family: str, name: str, min_rows: int | None, *, framework: str, kind: str, start_from: str
+) -> None:
+    """Raises DefinitionError if a model cannot be partitioned by ``name``."""
+    if not name:
+        problem, hint = "min_rows needs partition_by" * (min_rows is not None), "Remove it."
+    elif min_rows is not None and min_rows < 2:
         problem, hint = "min_rows must be at least 2", f"The default is {DEFAULT_MIN_ROWS}."
-    elif model.framework not in ("xgboost", "lightgbm"):
+    elif framework not in ("xgboost", "lightgbm"):
         problem = "partition_by needs xgboost or lightgbm"
         hint = "Give a network the value as a string feature, for which it learns an embedding."
-    elif model.answer_kind not in ROW_KINDS:
+    elif kind not in ROW_KINDS:
         problem = "a ranking cannot be partitioned, since scores of different models are unrelated"
         hint = "Remove partition_by."
     else:
-        problem = "start_from does not work with partition_by" * bool(model.start_from)
+        problem = "start_from does not work with partition_by" * bool(start_from)
         hint = "Remove one of them."
     if problem:
-        raise DefinitionError(f"{model.family}: {problem}", hint)
+        raise DefinitionError(f"{family}: {problem}", hint)
+
+
+class PartitionedModel(Protocol):
+    """The fields of a ``CanvasModel`` that decide its plan."""
+
+    @property
+    def family(self) -> str: ...
+    @property
+    def partition_by(self) -> str: ...
+    @property
+    def baselines(self) -> tuple[str, ...]: ...
 
 
 def partition_output(plan: ServicePlan, name: str) -> OutputFeature | None:
@@ -49,7 +59,7 @@ def partition_output(plan: ServicePlan, name: str) -> OutputFeature | None:
     return next(added, output if output and output.dtype == "str" else None)
 
 
-def with_partition_output(model: CanvasModel, plan: ServicePlan) -> ServicePlan:
+def with_partition_output(model: PartitionedModel, plan: ServicePlan) -> ServicePlan:
     """Returns a service's plan with a ``partition_output``. A baseline may lack the value.
 
     Raises DefinitionError if the model's own service has no such value.

@@ -28,6 +28,7 @@ from pyiceberg.table import FileScanTask, Table
 from sqlalchemy import delete, insert, select
 from sqlalchemy.exc import IntegrityError
 
+from tondo.features.offline.external.metadata_cache import metadata_cache
 from tondo.features.offline.iceberg.damage import check_readable
 from tondo.features.offline.iceberg.documents import read_document, write_document
 from tondo.features.offline.iceberg.erasure import RowEraser
@@ -46,7 +47,7 @@ from tondo.features.offline.iceberg.metadata_store import (
     get_current_snapshot,
 )
 from tondo.features.offline.iceberg.pending import PendingFiles, count_nulls
-from tondo.features.offline.iceberg.planning import ManifestCache, current_cache, plan_data_files
+from tondo.features.offline.iceberg.planning import ManifestCache, plan_data_files
 from tondo.features.offline.iceberg.publishing import CatalogPublisher
 from tondo.features.offline.iceberg.relocation import relocate
 from tondo.features.offline.iceberg.rewriting import FileSwap, compact_table, replace_rows
@@ -146,7 +147,7 @@ class IcebergLake:
     def with_manifest_cache(self) -> IcebergLake:
         """Returns this lake with a cache for one job's repeated scans. The cache has no limit."""
         lake = object.__new__(type(self))  # copy.copy would reconnect, because of __reduce__
-        vars(lake).update(vars(self), _manifests=current_cache())
+        vars(lake).update(vars(self), _manifests=_shared_manifests())
         return lake
 
     def create(self, table: TableSpec) -> None:
@@ -468,7 +469,7 @@ class IcebergLake:
             snapshot = latest_snapshot.snapshot_id
         elif table.snapshot_by_id(snapshot) is None:
             raise snapshot_not_found_error(name, snapshot)
-        cache = self._manifests or current_cache()
+        cache = self._manifests or _shared_manifests()
         with translate_storage_errors(name):
             data_files = plan_data_files(table, snapshot, pushdown_filter(where), cache)
         data_files.sort(key=lambda file: str(file.file_path))
@@ -649,3 +650,8 @@ def copy_lake(lake: IcebergLake, destination: LakeLocation, report: StepCallback
                 if rows:
                     target_db.execute(insert(table), rows)
     IcebergLake(destination)  # finds that its tables have moved, and updates their paths
+
+
+def _shared_manifests() -> ManifestCache:
+    cache: ManifestCache = metadata_cache().setdefault(ManifestCache, ManifestCache())
+    return cache

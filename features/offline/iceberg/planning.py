@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -22,21 +19,6 @@ class ManifestCache:
 
     lists: dict[str, list[ManifestFile]] = field(default_factory=dict)
     entries: dict[str, list[ManifestEntry]] = field(default_factory=dict)
-
-
-_shared_cache: ContextVar[ManifestCache | None] = ContextVar("manifests", default=None)
-
-
-@contextmanager
-def sharing_manifests() -> Iterator[None]:
-    """Reads each manifest once in this context, however many lakes a job opens."""
-    with _shared_cache.set(ManifestCache()):
-        yield
-
-
-def current_cache() -> ManifestCache:
-    """Returns the cache of ``sharing_manifests``, or else an empty one."""
-    return _shared_cache.get() or ManifestCache()
 
 
 def plan_data_files(

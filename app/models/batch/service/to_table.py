@@ -42,7 +42,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.findings import Finding
 from tondo.features.findings.results import read_findings, with_findings
 from tondo.features.offline.checks.empty_features import read_result_batches
-from tondo.features.offline.iceberg.planning import sharing_manifests
+from tondo.features.offline.external.metadata_cache import sharing_metadata
 from tondo.features.offline.joining.spine import repartition
 from tondo.features.offline.lake import Condition, TableInfo, TableSpec
 from tondo.features.offline.outputs import write_tables
@@ -65,7 +65,7 @@ def predict_to_table(
         wait_for_erasures(platform.home)
         return _TableRun(platform, batch, table, project, on_progress).run()
 
-    with table_lock(platform.home, table), sharing_manifests():
+    with table_lock(platform.home, table), sharing_metadata():
         result, is_resumed = retry_after_erasures(platform.home, attempt)
         if is_resumed and isinstance(batch.rows, str):  # rows may have arrived since it was killed
             batch = replace(batch, run=f"{batch.run}.2")

@@ -102,7 +102,7 @@ OTHERS = {
     *("create_set", "down", "restart", "up", "watch", "with_stored_names"),
     "write_report",
     "serve_llm",
-    *("fitted_model", "importances", "segments"),
+    *("fitted_model", "importances", "partitions", "segments"),
     *("test_explanations", "test_inputs", "test_predictions"),
 }
 """Methods that ask for nothing by themselves, or need a real answer."""
