@@ -18,13 +18,13 @@ from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, TondoError
 from tondo.features.findings import Finding
 from tondo.features.offline.events import open_event_table
-from tondo.features.offline.external.metadata_cache import sharing_metadata
 from tondo.features.offline.hybrid.boundary import format_minute
 from tondo.features.offline.hybrid.events import HybridEvents
 from tondo.features.offline.joining.engine import thread_runner
 from tondo.features.offline.joining.snapshots import pin_snapshots
 from tondo.features.offline.joining.staged_join import StageRunner, collecting, collecting_failures
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
+from tondo.features.offline.metadata_cache import sharing_metadata
 from tondo.features.offline.outputs import nested_scratch_dir
 from tondo.features.offline.shuffle.exchange import ExchangePath
 from tondo.features.online.loading.broken_functions import broken_function_error

@@ -17,7 +17,6 @@ from deltalake.fs import DeltaStorageHandler
 from tondo.features.errors import BadInput, NotFound
 from tondo.features.offline.external.delta_files import AddAction, DeltaFiles, is_compaction
 from tondo.features.offline.external.driver_errors import wrap_driver_errors
-from tondo.features.offline.external.metadata_cache import metadata_cache
 from tondo.features.offline.external.table import (
     ColumnTypes,
     ExternalSchema,
@@ -28,6 +27,7 @@ from tondo.features.offline.external.table import (
     short_digest,
 )
 from tondo.features.offline.lake import Condition
+from tondo.features.offline.metadata_cache import metadata_cache
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.offline.tables.changes import UnknownChanges
 from tondo.features.system.s3_endpoint import s3_endpoint

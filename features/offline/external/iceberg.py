@@ -26,7 +26,6 @@ from tondo.features.errors import BadInput, NotFound
 from tondo.features.offline.external.driver_errors import describe_cause, wrap_driver_errors
 from tondo.features.offline.external.iceberg_deletes import match_deletes, with_deleted_positions
 from tondo.features.offline.external.iceberg_files import check_data_file
-from tondo.features.offline.external.metadata_cache import metadata_cache
 from tondo.features.offline.external.table import (
     ColumnTypes,
     ExternalSchema,
@@ -39,6 +38,7 @@ from tondo.features.offline.iceberg.catalogs import (
 from tondo.features.offline.iceberg.planning import ManifestCache, plan_entries
 from tondo.features.offline.iceberg.tables import pushdown_filter
 from tondo.features.offline.lake import Condition
+from tondo.features.offline.metadata_cache import metadata_cache
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.reading.piece import row_ranges
 from tondo.features.reading.table_formats import newest_iceberg_metadata_path

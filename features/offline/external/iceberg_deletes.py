@@ -20,7 +20,7 @@ from pyiceberg.table.deletion_vector import PROPERTY_REFERENCED_DATA_FILE
 from pyiceberg.table.puffin import PuffinFile
 
 from tondo.features.errors import BadInput
-from tondo.features.offline.external.metadata_cache import metadata_cache
+from tondo.features.offline.metadata_cache import metadata_cache
 
 _TRAILER_BYTES = 12
 """A Puffin file ends with its footer's size, flags and magic number. The magic also precedes it."""

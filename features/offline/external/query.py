@@ -19,7 +19,6 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.sql_text import sql_tokens, without_terminator
 from tondo.features.errors import Conflict
 from tondo.features.offline.external.driver_errors import describe_cause, wrap_driver_errors
-from tondo.features.offline.external.metadata_cache import metadata_cache
 from tondo.features.offline.external.table import (
     ColumnTypes,
     ExternalSchema,
@@ -32,6 +31,7 @@ from tondo.features.offline.external.table import (
     sql_literal,
 )
 from tondo.features.offline.lake import Condition, filter_rows
+from tondo.features.offline.metadata_cache import metadata_cache
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.offline.tables.changes import Changes, UnknownChanges, chain_readers
 from tondo.features.reading.names import match_columns

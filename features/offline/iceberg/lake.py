@@ -28,7 +28,6 @@ from pyiceberg.table import FileScanTask, Table
 from sqlalchemy import delete, insert, select
 from sqlalchemy.exc import IntegrityError
 
-from tondo.features.offline.external.metadata_cache import metadata_cache
 from tondo.features.offline.iceberg.damage import check_readable
 from tondo.features.offline.iceberg.documents import read_document, write_document
 from tondo.features.offline.iceberg.erasure import RowEraser
@@ -81,6 +80,7 @@ from tondo.features.offline.lake import (
     snapshot_not_found_error,
     table_not_found_error,
 )
+from tondo.features.offline.metadata_cache import metadata_cache
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.offline.tables.footprint import Footprint
 from tondo.features.offline.tables.lake_location import LakeLocation

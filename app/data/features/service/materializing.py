@@ -31,8 +31,8 @@ from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
 from tondo.features.findings.reporting import FindingError, stop_on_errors
 from tondo.features.findings.results import read_findings, set_findings
-from tondo.features.offline.external.metadata_cache import sharing_metadata
 from tondo.features.offline.freshness import caught_up_at, has_changed_before, newest_row
+from tondo.features.offline.metadata_cache import sharing_metadata
 from tondo.features.online.materialize import ApproveCallback, MaterializeOutcome
 from tondo.features.online.view_ids import view_id
 from tondo.features.stream.topics.history import wait_for_history

@@ -42,9 +42,9 @@ from tondo.features.definitions.sources import Source
 from tondo.features.findings import Finding
 from tondo.features.findings.results import read_findings, with_findings
 from tondo.features.offline.checks.empty_features import read_result_batches
-from tondo.features.offline.external.metadata_cache import sharing_metadata
 from tondo.features.offline.joining.spine import repartition
 from tondo.features.offline.lake import Condition, TableInfo, TableSpec
+from tondo.features.offline.metadata_cache import sharing_metadata
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.tables.changes import ReadTables
 from tondo.features.system.progress import ProgressCallback

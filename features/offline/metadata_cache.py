@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any
 
-_CACHE: ContextVar[dict[Hashable, Any]] = ContextVar("external_metadata")
+_CACHE: ContextVar[dict[Hashable, Any]] = ContextVar("metadata")
 
 
 @contextmanager
