@@ -153,6 +153,7 @@ class PartitionResults(TypedDict):
     """The partitions of a model, and the primary metric on all test rows with and without them."""
 
     by: str
+    column: str  # the key, field or output that ``by`` names
     test: float | None
     test_global: float | None
     parts: list[PartitionResult]

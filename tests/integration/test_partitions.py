@@ -80,6 +80,7 @@ def test_each_store_is_served_by_the_better_model(store, tmp_path, request):
     assert "partition_by" in str(changes[1])
     report = cli("features", "erase", "store", "--key", "store_id=3", "--yes").out
     assert f"model package {FAMILY}:2 contains the key" in str(report)
+    assert f"metrics of {FAMILY}:2 for the entity's segment" in report
     assert f"model package {FAMILY}:1" not in str(report)
 
 

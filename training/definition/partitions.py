@@ -105,10 +105,10 @@ def without_partition_output(plan: ServicePlan) -> ServicePlan:
     )
 
 
-def partition_field(plan: ServicePlan) -> str:
-    """Returns the key or field that ``with_partition_output`` has made an output, or ""."""
-    views = (each.view for each in plan.requests if each.view.name == PARTITION_VIEW)
-    return next((name for view in views for name in view.request), "")
+def partition_source(plan: ServicePlan, name: str) -> str:
+    """Returns the key, field or output column that ``partition_by`` names, for erasures."""
+    output = None if name in _input_types(plan) else _find_output(plan, name)
+    return output.column if output else name
 
 
 def _find_output(plan: ServicePlan, name: str) -> OutputFeature | None:
@@ -120,7 +120,8 @@ def _find_output(plan: ServicePlan, name: str) -> OutputFeature | None:
             if isinstance(expr, Col) and expr.name == name
         }
         return next((each for each in plan.outputs if each.ref in refs), None)
-    matches = [each for each in plan.outputs if name in (each.ref, each.column, each.feature)]
+    outputs = without_partition_output(plan).outputs
+    matches = [each for each in outputs if name in (each.ref, each.column, each.feature)]
     return matches[0] if len(matches) == 1 else None
 
 

@@ -7,6 +7,7 @@ from contextlib import closing
 from tondo.features.values.number_text import format_score
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset
+from tondo.training.definition.partitions import partition_source
 from tondo.training.package import Package, open_runtime
 from tondo.training.package.columns import input_names
 from tondo.training.package.partitions import GLOBAL, Partition, Partitions, rows_by_code
@@ -50,6 +51,7 @@ def measure_partitions(
     has_others = any(GLOBAL in each for each in rows.values())
     return {
         "by": model.partition_by,
+        "column": partition_source(dataset.plan, model.partition_by),
         "test": measure(model.metric, served, answer),
         "test_global": measure(model.metric, shared, answer),
         "parts": [describe(*each) for each in (*enumerate(partitions.parts), *others * has_others)],

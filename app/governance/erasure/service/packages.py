@@ -10,7 +10,7 @@ from tondo.app.data.features import load_version_package
 from tondo.app.errors import DamagedData
 from tondo.app.governance.erasure.service import feature_values
 from tondo.app.governance.erasure.service.scope import ErasureScope
-from tondo.training.definition.partitions import PARTITION_OUTPUT, partition_field
+from tondo.training.definition.partitions import PARTITION_OUTPUT, partition_source
 from tondo.training.package import Package, load_package
 from tondo.training.package.output_definitions import (
     gathered_keys,
@@ -25,14 +25,15 @@ def packages_with_key(scope: ErasureScope) -> Iterator[str]:
             erased = scope.model(family).erased
             has_key_features = feature_values.input_key_features(scope.lineage, family, erased)
             for version in registry.list(family) if has_key_features or erased else ():
-                if not (has_key_features or version.lineage.parameters.get("partition_by")):
+                partition_by = str(version.lineage.parameters.get("partition_by", ""))
+                if not (has_key_features or partition_by):
                     continue
                 if version.framework == "language":  # an adapter has only weights and a template
                     continue
                 try:
                     name = (family, version.version)
                     package = load_version_package(platform.artifacts(), registry, name)
-                    if package is not None and _has_key(scope, family, package):
+                    if package is not None and _has_key(scope, family, package, partition_by):
                         towers = "new towers and " if version.inputs.get("towers") else ""
                         yield (
                             f"model package {version.name} contains the key as a feature value: "
@@ -43,8 +44,8 @@ def packages_with_key(scope: ErasureScope) -> Iterator[str]:
                     yield f"model package {version.name} was not searched: {error.what}"
 
 
-def _has_key(scope: ErasureScope, family: str, package: Package) -> bool:
-    if package.is_refit and _has_key(scope, family, package.held_out()):
+def _has_key(scope: ErasureScope, family: str, package: Package, partition_by: str = "") -> bool:
+    if package.is_refit and _has_key(scope, family, package.held_out(), partition_by):
         return True
     plan = package.manifest.candidates
     if plan and plan.nearest and plan.nearest.digest:  # the copy outlives the two-tower version
@@ -52,7 +53,8 @@ def _has_key(scope: ErasureScope, family: str, package: Package) -> bool:
         if _has_key(scope, family, towers):
             return True
     values = feature_values.input_key_features(scope.lineage, family, scope.model(family).erased)
-    if (partition_field(package.plan),) in scope.model(family).erased:
+    key_columns = {*values, *(keys[0] for keys in scope.model(family).erased if len(keys) == 1)}
+    if partition_by and partition_source(package.plan, partition_by) in key_columns:
         values[PARTITION_OUTPUT] = True
     subject = scope.subject.with_key_columns(()).with_feature_columns(values)
     if pc.any(subject.row_mask(package.samples())).as_py():

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache, partial
 from pathlib import Path
 
 from tondo.app.data.features import clear_values, restore_values
-from tondo.app.errors import DamagedData, TondoError
+from tondo.app.errors import DamagedData, NotFound, TondoError
 from tondo.app.governance.erasure.service import feature_values
 from tondo.app.governance.erasure.service.scope import ErasureScope
 from tondo.app.governance.erasure.service.stale_views import active_views
 from tondo.app.installation.pending_erasures import read_pending
 from tondo.app.monitoring.quality import HISTORY_SUFFIX, remove_segments
 from tondo.features.definitions.subject import Subject
+from tondo.training.gallery import ModelVersion
+from tondo.training.package.package import read_json
 
 
 def clean_histories(scope: ErasureScope) -> list[str]:
@@ -35,16 +38,24 @@ def clean_histories(scope: ErasureScope) -> list[str]:
 def versions_with_segments(scope: ErasureScope) -> list[str]:
     """Returns the model versions whose metrics, which cannot change, have a segment of the key."""
     with scope.platform.gallery() as registry:
-        versions = [each for each in registry.list() if any(m.segment for m in each.metrics)]
-    subjects = {name: _segment_subject(scope, name) for name in {v.family for v in versions}}
+        segments = [(each, [*_segments(scope, each)]) for each in registry.list()]
+    subject_for = cache(partial(_segment_subject, scope))
     return [
         version.name
-        for version in versions
-        if any(
-            subjects[version.family].is_in({column.replace(":", "__"): value})
-            for column, _, value in (metric.segment.partition("=") for metric in version.metrics)
-        )
+        for version, names in segments
+        if any(subject_for(version.family).is_in({column: value}) for column, value in names)
     ]
+
+
+def _segments(scope: ErasureScope, version: ModelVersion) -> Iterator[tuple[str, str]]:
+    """Yields the column and the value of each of a version's segments and partitions."""
+    for column, _, value in (m.segment.partition("=") for m in version.metrics if m.segment):
+        yield column.replace(":", "__"), value
+    if version.evaluation and version.lineage.parameters.get("partition_by"):
+        with suppress(NotFound, DamagedData):
+            page = read_json(scope.platform.artifacts().path(version.evaluation))
+            if results := page.get("partitions"):
+                yield from ((results["column"], p["value"]) for p in results["parts"] if p["value"])
 
 
 def _segment_subject(scope: ErasureScope, family: str) -> Subject:
