@@ -139,7 +139,7 @@ class ChainRun:
     def build_part_request(self, part: ChainPart) -> tuple[list[int], Request]:
         """Returns the row indexes that a part applies to, and the request to send to it."""
         if part.name not in self.shapes and part.name not in self.failures:
-            return [], self.request
+            return [], self.request._replace(rows=())
         indexes = [
             index
             for index, (row, outputs) in enumerate(
@@ -148,7 +148,7 @@ class ChainRun:
             if part.should_run({**row.entities, **row.request, **outputs})
         ]
         if not indexes:
-            return [], self.request
+            return [], self.request._replace(rows=())
         if part.name in self.failures:
             raise self.failures[part.name]
         rows, shape = list[Row](), self.shapes[part.name]

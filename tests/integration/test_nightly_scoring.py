@@ -19,8 +19,9 @@ from tests.support.app.nightly_shop import (
     rows_of,
 )
 from tondo import open as open_store
-from tondo.app.errors import DefinitionError
+from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.models.batch.service.to_table import _TableRun
+from tondo.app.monitoring.alerts.service.automation_alerts import refresh_alerts
 from tondo.app.monitoring.quality import PeriodicChecks
 from tondo.features.durations import DAY, HOUR
 from tondo.training import CanvasModel, RollingSplit, Spine
@@ -208,3 +209,38 @@ def test_a_forecast_of_all_entities_has_every_horizon_once():
     plan, start = store.predict_rows(run).to_pandas(), days[-1] + pd.Timedelta(days=1)
     assert {*plan.made_at} == {start}
     assert sorted(plan.forecast_time[plan.shop == "a"]) == [*pd.date_range(start, periods=3)]
+
+
+def test_a_failed_function_holds_back_what_follows_it(tmp_path, tondo):
+    (tmp_path / "shop").mkdir()
+    (tmp_path / "shop" / "steps.py").write_text(STEP)
+    shop = NightlyShop(
+        tmp_path,
+        Schedule_first='run: steps.py:export, cron: "0 2 * * *"',
+        Schedule_second='run: steps.py:export, cron: "0 2 * * *", after: [first]',
+        Schedule_third="run: steps.py:export, after: [second]",
+    )
+    shop.run_at(HISTORY, 5)
+    assert "after the next success of second" in tondo("why", "Schedule/third").out
+    with patch.object(shop.jobs["run"], "run", side_effect=BadInput("no such bucket")):
+        assert shop.run_at(HISTORY, 120) == ["run"]
+    assert shop.status("second").detail["waitsFor"] == ["Schedule/first"]
+    with shop.platform.catalog() as catalog:
+        (alert,) = refresh_alerts(catalog, "step", shop.clock.now())
+    assert "no such bucket" in alert.text
+    shop.run_at(HISTORY + 1, 120)
+    assert [name for name, _ in shop.steps] == ["first", "second", "third"]
+
+
+def test_equal_rows_get_the_outcomes_of_their_own_events(tmp_path):
+    shop = NightlyShop(tmp_path)
+    shop.clock.advance(DAY)
+    orders = rows_of(HISTORY)["orders"]
+    twins = orders.assign(order_id=orders.order_id + "b", returned=~orders.returned)
+    shop.store.ingest("orders", pd.concat([orders, twins], ignore_index=True))
+    shop.load(HISTORY, "clicks")
+    shop.derive("visits")
+    shop.store.write_predictions(FAMILY, "lake.orders", "lake.scores", since="2026-02-10")
+    (row,) = shop.store.quality(FAMILY)["versions"]
+    assert (row["labelled"], row["metrics"]["auc"]) == (120, 0.5)
+    assert len(shop.store.read_table("lake.scores", columns="prediction")) == 120

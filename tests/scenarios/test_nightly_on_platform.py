@@ -13,7 +13,17 @@ from tests.support.app.nightly_shop import FAMILY, HISTORY, NIGHTLY, NightlyShop
 from tondo.features.durations import DAY, MINUTE
 
 pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(1500)]
-STEP = "def export(due):\n    open({path!r}, 'a').write(due.isoformat() + '\\n')\n"
+STEP = """
+import os
+
+import pyarrow.parquet as pq
+
+import tondo
+
+def export(due):
+    pq.write_table(tondo.open().read_table("lake.scores"), {path!r} + ".part")
+    os.replace({path!r} + ".part", {path!r})
+"""
 SCHEDULES = {
     "Schedule_visits": "source: visits, new_data: true",
     "Schedule_nightly": NIGHTLY.replace("0 2", "* *"),
@@ -37,6 +47,7 @@ def test_jobs_score_each_row_once_and_a_chain_equals_its_batch(tmp_path: Path) -
         assert_eventually(exported.exists, 600, "the function after the prediction")
         orders = shop.table("lake.orders")
         assert sorted(shop.table().order_id) == sorted(orders.order_id)
+        assert len(pd.read_parquet(exported)) == len(orders)
         assert platform.api.write_predictions(FAMILY, "lake.orders", "lake.scores")["rows"] == 0
 
         platform.api.apply(write_project(shop.folder))

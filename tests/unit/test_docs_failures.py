@@ -89,6 +89,15 @@ FAULTS = {
     "a scheduled materialization fails": [
         "unit/app/monitoring/alerts/test_alert_causes::test_an_interrupted_materialization_alerts_and_is_retried"
     ],
+    "a scheduled prediction fails": [
+        "integration/test_nightly_scoring::test_two_weeks_score_each_row_once_with_the_version_of_its_day"
+    ],
+    "a schedule's function fails": [
+        "integration/test_nightly_scoring::test_a_failed_function_holds_back_what_follows_it"
+    ],
+    "a schedule's inputs are late": [
+        "integration/test_nightly_scoring::test_a_run_with_max_wait_starts_without_its_inputs"
+    ],
     "a job for lake maintenance, snapshots, adaptation or a rollout's outcomes fails": [
         "unit/app/models/automation/test_background_jobs::test_a_failed_job_alerts_until_a_retry_succeeds"
     ],

@@ -135,3 +135,21 @@ class DataMethods(Client):
         times = map(format_time_arg, (since, until, as_of))
         table = self._applied_name(table)
         return open_dataset(platform, caller, table, RowSelection.parse(columns, split, *times))
+
+    def read_table(
+        self,
+        table: str | Source,
+        *,
+        columns: str | Iterable[str] | None = None,
+        since: TimestampLike | None = None,
+        until: TimestampLike | None = None,
+        as_of: TimestampLike | None = None,
+        split: str | None = None,
+    ) -> pa.Table:
+        """Like ``dataset``, but reads the rows into an Arrow table in memory, without Ray."""
+        platform, caller = self._transport.direct_access("read a table")
+        from tondo.app.data.features.service.datasets import RowSelection, read_table
+
+        times = map(format_time_arg, (since, until, as_of))
+        table = self._applied_name(table)
+        return read_table(platform, caller, table, RowSelection.parse(columns, split, *times))

@@ -156,7 +156,7 @@ def _format_explanation(explanation: ResourceExplanation) -> str:
     status = explanation["status"]
     lines = [
         f"{explanation['kind']}/{explanation['name']}: "
-        f"{status['phase'] or _missing_status_text(explanation['kind'])}"
+        f"{status['phase'] or _missing_status_text(explanation['kind'], explanation['name'])}"
     ]
     for condition in status["conditions"]:
         state = "true" if condition["status"] else "false"
@@ -171,8 +171,10 @@ def _format_explanation(explanation: ResourceExplanation) -> str:
     return "\n".join([*lines, _format_history(explanation["events"])])
 
 
-def _missing_status_text(kind: str) -> str:
-    if kind in ("Adapter", "Deployment", "LanguageModel", "Monitor", "Rule", "Schedule"):
+def _missing_status_text(kind: str, name: str) -> str:
+    if kind == "Monitor":  # the first check may be a day away
+        return f"not checked yet. To check it now, run: tondo monitor check {name}"
+    if kind in ("Adapter", "Deployment", "LanguageModel", "Rule", "Schedule"):
         return (
             "no status yet. The platform must be running to reconcile this resource. Run: tondo up"
         )

@@ -33,12 +33,14 @@ def capture(
     files: Files = (),
     requirements: Sequence[str] = (),
     constants: Mapping[str, Any] | None = None,
+    allows_tondo: bool = False,
 ) -> Bundle:
     """Builds a function's bundle. Raises DefinitionError if something cannot be captured.
 
     ``constants`` are fixed arguments by name. The entry point takes the others by position.
+    ``allows_tondo`` is for code that runs in a job, where Tondo can be imported.
     """
-    build = partial(_build, function, load, files, requirements, constants)
+    build = partial(_build, function, load, files, requirements, constants, allows_tondo)
     bundle = build()
     original = Original(
         function,
@@ -77,8 +79,9 @@ def _build(
     files: Files,
     requirements: Sequence[str],
     constants: Mapping[str, Any] | None,
+    allows_tondo: bool,
 ) -> Bundle:
-    writer = ModuleWriter()
+    writer = ModuleWriter(allows_tondo=allows_tondo)
     entry = writer.reference(function)
     parameters = inspect.signature(function).parameters.values()
     if constants is not None and (constants or any(p.kind is p.KEYWORD_ONLY for p in parameters)):

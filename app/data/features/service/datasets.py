@@ -104,6 +104,16 @@ def open_dataset(platform: Platform, caller: Identity, name: str, selection: Row
     return to_dataset(scan, **options)
 
 
+@returns_data("open dataset")
+def read_table(
+    platform: Platform, caller: Identity, name: str, selection: RowSelection
+) -> pa.Table:
+    """Reads the rows of ``open_dataset`` into memory, without Ray."""
+    table = find_table(platform, caller, name)
+    name_table(platform, table)
+    return pa.concat_tables(plan_scan(platform, table, selection).tables())
+
+
 def name_table(platform: Platform, table: Source | TrainingSet | str) -> None:
     """Names a source, training set or lake table for the audit of reads."""
     if isinstance(table, Source):

@@ -79,8 +79,12 @@ def take_turn(
         return replace(turn, due=due)
     if isinstance(decision, SkipRun) and detail.get("waitsFor"):  # it was late, but not missed
         decision = StartRun("the schedules before it have finished")
-    if isinstance(decision, NotDue) and spec.only_follows and _all_succeeded(schedule, earlier):
-        decision = StartRun(f"{', '.join(spec.after)} succeeded")
+    if isinstance(decision, NotDue) and spec.only_follows:
+        names = ", ".join(spec.after)
+        decision = NotDue(f"it runs after the next success of {names}")
+        if _all_succeeded(schedule, earlier):
+            decision = StartRun(f"{names} succeeded")
+        turn = turn.with_decision(decision)
     if not isinstance(decision, StartRun):
         return replace(turn, due=due if will_retry else None)
     if next_at is not None and next_at <= now and not detail.get("waitsFor"):

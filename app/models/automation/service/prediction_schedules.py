@@ -86,7 +86,8 @@ class PredictionScheduler:
         if detail.get("scoring") and (outcome := self.jobs.outcome(schedule.resource.name)):
             last_time = detail.pop("scoring")
             last_run = last_run_condition(schedule, f"scored until {last_time}", outcome)
-            conditions = (*conditions[:1], *filter(None, [last_run]))
+            timed = [last_run.with_transition_time(status, now)] if last_run else []
+            conditions = (*conditions[:1], *timed)
             if outcome.failure:
                 count = int(detail.get("retries", 0))
                 retry_at = now + backoff_delay(count, MINUTE, HOUR)

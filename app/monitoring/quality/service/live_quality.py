@@ -30,7 +30,11 @@ from tondo.app.monitoring.quality.service.recommenders import (
     RETURNED_ITEM_METRICS,
     RETURNED_ITEMS_NOTE,
 )
-from tondo.app.monitoring.quality.service.scored_rows import sample_as_log, tables_of_family
+from tondo.app.monitoring.quality.service.scored_rows import (
+    event_id_types,
+    sample_as_log,
+    tables_of_family,
+)
 from tondo.app.times import format_time
 from tondo.features.definitions.library import resolve
 from tondo.features.offline.lake import Condition, Lake
@@ -94,14 +98,17 @@ def live_quality(
     unweighted_count = 0
     for index, table in enumerate(tables):
         on_progress("read the prediction log", 3 * index, 3 * len(tables))
+        ids = {} if isinstance(table, str) else event_id_types(platform, table, model.spine.place)
         if isinstance(table, str):
             log, counts = _sample_log_table(lake, table, model, filters, period)
         else:
             bounds = [each for each in filters if each.column == "at"]
-            log, counts = sample_as_log(platform, table, bounds, period.every)
+            log, counts = sample_as_log(platform, table, bounds, period.every, ids)
         if counts:
             on_progress("join outcomes", 3 * index + 1, 3 * len(tables))
-            outcomes = log_outcomes(platform, model, plan, log, within=within, may_use_cluster=True)
+            outcomes = log_outcomes(
+                platform, model, plan, log, ids=ids, within=within, may_use_cluster=True
+            )
             outcome_counts += outcomes.counts
             if outcomes.weights is not None:
                 unweighted_count += int(

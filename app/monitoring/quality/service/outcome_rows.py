@@ -131,12 +131,18 @@ class OutcomeRows:
         keys = tuple(name for name in fields if required[name] != "float")
         if self._grid:  # the row of any other period is no outcome, and plans may have changed
             return [MatchRule(tuple(name for name in keys if name in plan.key_columns), 0, 0)]
+        ids = self._source.id_columns if self._source else ()
         if not spine.has_delay:
             column_sets = dict.fromkeys([fields, keys]) if keys else ()
-            return [MatchRule(columns, 0, within - 1) for columns in column_sets]
+            rules = [MatchRule(columns, 0, within - 1) for columns in column_sets]
+            has_ids = ids and {*ids} <= plan.optional_columns.keys()
+            return (
+                [MatchRule(ids, DEFAULT_WITHIN, within - 1, is_final=True), *rules]
+                if has_ids
+                else rules
+            )
         base = (() if self.needs_row else self._keys) or keys
         after = tolerance if spine.window_labels() else DEFAULT_WITHIN - 1
-        ids = self._source.id_columns if self._source else ()
         rules = [
             # If a request names its event, no other event may stand in for it.
             MatchRule(

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from dataclasses import replace
+
 import numpy as np
 import pyarrow as pa
 
@@ -14,6 +17,8 @@ from tondo.app.models.runs import SERVED_FEATURES_FILE
 from tondo.app.monitoring.quality.service.logged_outcomes import LoggedOutcomes, concat_outcomes
 from tondo.app.monitoring.quality.service.outcomes import join_outcomes, request_rows
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.values.dtypes import DType
+from tondo.features.values.frozen import FrozenMap
 from tondo.training.canvas import CanvasModel
 from tondo.training.gallery import ModelVersion
 from tondo.training.gates.label_change import VersionLabel, describe_label_change
@@ -56,13 +61,15 @@ def log_outcomes(
     plan: ServicePlan,
     log: pa.Table,
     *,
+    ids: Mapping[str, DType] | None = None,
     within: int | None = None,
     now: int | None = None,
     may_use_cluster: bool = False,
 ) -> LoggedOutcomes:
     """Returns the outcomes of log rows, matching each version by the fields that it received.
 
-    ``plan`` is used for versions without a package. See ``join_outcomes`` for the options.
+    ``plan`` is used for versions without a package. ``ids`` are further fields that name a row's
+    event. See ``join_outcomes`` for the other options.
     """
     versions = log["version"].to_numpy()
     groups: dict[frozenset[tuple[str, str]], tuple[ServicePlan, list[int]]] = {}
@@ -70,6 +77,8 @@ def log_outcomes(
         for version in np.unique(versions).tolist():
             stored = load_version_plan(platform.artifacts(), gallery, (model.family, version))
             served = stored or plan
+            if ids:
+                served = replace(served, unread_ids=FrozenMap({**served.unread_ids, **ids}))
             fields = {**served.key_columns, **served.request_columns, **served.optional_columns}
             groups.setdefault(frozenset(fields.items()), (served, []))[1].append(version)
     parts, indices = list[LoggedOutcomes](), []

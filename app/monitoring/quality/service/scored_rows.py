@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 import numpy as np
 import orjson
@@ -19,6 +19,7 @@ from tondo.features.offline.lake import Condition
 from tondo.features.offline.log_sample import sample_log
 from tondo.features.offline.shuffle.row_sample import RowSample
 from tondo.features.offline.tables.lake_events import LakeEvents
+from tondo.features.values.dtypes import DType
 from tondo.serving.batch import FAMILY_COLUMN, VERSION_COLUMN, rows_after
 from tondo.serving.monitoring.quality_sample import (
     Stratum,
@@ -64,6 +65,8 @@ def read_scored_rows(
     ]
     where = [Condition(FAMILY_COLUMN, "==", family), Condition(VERSION_COLUMN, "==", version)]
     where += [Condition(PREDICTED_AT, ">=", window[0]), Condition(PREDICTED_AT, "<", window[1])]
+    # A first run may score the training rows too, which would hide any drift.
+    where.append(Condition(time_column, ">=", _learned_until(platform, family, version)))
     sample = sample_log(lake, names, [*dict.fromkeys(columns)], where)
     rows = sample.rows
     if plan.grid and not plan.horizon:
@@ -75,11 +78,16 @@ def read_scored_rows(
 
 
 def sample_as_log(
-    platform: MetadataAndLake, table: ScoredTable, bounds: Sequence[Condition], every: int
+    platform: MetadataAndLake,
+    table: ScoredTable,
+    bounds: Sequence[Condition],
+    every: int,
+    ids: Collection[str],
 ) -> tuple[pa.Table, dict[Stratum, StratumCount]]:
     """Returns a sample of a table's predictions in the form of the log, and counts of all.
 
     ``bounds`` are conditions on ``at``. Rows that a version may have learned from are left out.
+    ``ids`` are the columns that name a row's event.
     """
     lake, cutoffs, plans = platform.lake(), dict[int, int](), dict[int, ServicePlan]()
     events = LakeEvents(lake, table.table)
@@ -107,6 +115,7 @@ def sample_as_log(
                 if plan := load_version_plan(platform.artifacts(), gallery, key):
                     plans[version] = plan
         inputs = [*{n: 0 for plan in plans.values() for n in _input_columns(plan, events.names())}]
+        inputs += [name for name in ids if name not in inputs]
         rows = sample_strata(read([*inputs, PREDICTION]), counts, every, [_ROW])
     values = {name: _json_values(rows[f"input.{name}"]) for name in inputs}
     fields = [orjson.dumps({n: each[i] for n, each in values.items()}) for i in range(len(rows))]
@@ -119,6 +128,15 @@ def sample_as_log(
     }.items():
         log = log.append_column(name, column)
     return log, counts
+
+
+def event_id_types(platform: MetadataAndLake, table: ScoredTable, spine: str) -> dict[str, DType]:
+    """Returns the id columns of the spine's source, if the scored table has them."""
+    names = {*platform.lake().describe(table.table).schema.names}
+    for source in platform.library().sources():
+        if source.table == spine and source.schema and {*source.id_columns} <= names:
+            return {name: source.columns[name] for name in source.id_columns}
+    return {}
 
 
 def _input_columns(plan: ServicePlan, stored_names: Sequence[str]) -> list[str]:

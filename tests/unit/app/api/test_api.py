@@ -105,6 +105,7 @@ BODIES: dict[tuple[str, str], dict[str, Any]] = {
     ("POST", "/runs"): {"family": "shop.fraud"},
     ("POST", "/joins"): {"features": "spending:*", "from": "2013-01-01Z", "until": "2013-01-02Z"},
     ("POST", "/models/{reference}/predictions"): {"rows": "0" * 32},
+    ("POST", "/models/{reference}/table-predictions"): {"rows": "0" * 32, "into": "lake.scores"},
     ("POST", "/monitors/{monitor}/check"): {},
     ("POST", "/sources/{source}/rows"): {"rows": ["0" * 32]},
     ("POST", "/views/{view}/materialization"): {},

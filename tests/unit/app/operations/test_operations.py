@@ -93,7 +93,7 @@ OTHERS = {
     "backtest",
     "compare_curves",
     "curves",
-    "dataset",
+    *("dataset", "read_table"),
     "deploy",
     "write_project",
     "join",

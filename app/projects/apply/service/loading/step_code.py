@@ -38,6 +38,6 @@ def with_step_code(resource: Resource) -> Resource:
             f"Write def {name}():, or def {name}(due): to get the time at which the run was due.",
         )
     with locate_errors(file):
-        digest = capture(functions[name]).digest
+        digest = capture(functions[name], allows_tondo=True).digest
     code = {"is": CAPTURED, "name": name, "digest": digest}
     return replace(resource, spec={**resource.spec, "code": code})
