@@ -130,20 +130,21 @@ def run_join(
             open_table, plan, lake, snapshot_ids, spine, time_column, inclusive, run, scratch_folder
         )
         files_by_source = list_source_files(plan, lake, snapshot_ids, external_files)
-        event_count = sum(files.rows for files in (files_by_source or {}).values())
-        spine_count = _count_spine_rows(spine)
+        event_count, spine_count = _count_events(files_by_source), _count_spine_rows(spine)
         # A few rows often need only recent events. Finding that out takes a pass over the spine.
-        if files_by_source and event_count > max(IN_MEMORY_ROWS, _EVENTS_PER_ROW * spine_count):
-            span = query_time_span(spine, plan, time_column, plan.lag) if spine_count else None
-            for name in files_by_source.keys() - external_files.keys() if span else ():
+        if (
+            files_by_source
+            and spine_count
+            and event_count > max(IN_MEMORY_ROWS, _EVENTS_PER_ROW * spine_count)
+            and (span := query_time_span(spine, plan, time_column, plan.lag))
+        ):
+            for name in files_by_source.keys() - external_files.keys():
                 source = (views := plan.views_of(name))[0].view.source
                 table, snapshot = open_table(source, lake, snapshot_ids), snapshot_ids[source.table]
                 list_files = partial(_list_files, lake, source.table, snapshot)
-                external_files[name] = recent_files(
-                    table, snapshot, views, span, inclusive, list_files
-                )
-            files_by_source |= external_files
-            event_count = sum(files.rows for files in files_by_source.values())
+                files = recent_files(table, snapshot, views, span, inclusive, list_files)
+                files_by_source[name] = external_files[name] = files
+            event_count = _count_events(files_by_source)
         is_small = event_count <= IN_MEMORY_ROWS and spine_count <= MAX_IN_MEMORY_SPINE_ROWS
         if files_by_source is None or (is_small and not always_staged):
             rows = pa.concat_tables(spine_parts(spine, plan, time_column))
@@ -232,6 +233,10 @@ def count_join_rows(plan: ServicePlan, lake: Lake, spine: pa.Table | str | Path)
     """Counts the spine rows and lake events that a join reads."""
     tables = sources_by_table(columns_by_source(plan)).keys() & {*lake.tables()}
     return _count_spine_rows(spine) + sum(lake.describe(table).rows for table in tables)
+
+
+def _count_events(files_by_source: Mapping[str, EventFiles] | None) -> int:
+    return sum(files.rows for files in (files_by_source or {}).values())
 
 
 def _count_spine_rows(spine: pa.Table | str | Path) -> int:
