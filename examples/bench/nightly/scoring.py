@@ -29,7 +29,7 @@ def measure_table(folder: Path, rows: int) -> tuple[Json, dict[str, float]]:
     table_s = time.perf_counter() - start_time
 
     booster, start_time = store.fitted_model(f"{FAMILY}:1"), time.perf_counter()
-    store.write_join("lake.sales", "demand", folder / "joined.parquet", time="ts")
+    store.write_join(store.read_table("lake.sales"), "demand", folder / "joined.parquet", time="ts")
     join_s = time.perf_counter() - start_time
     joined_rows = pq.read_table(folder / "joined.parquet")
     names = [name for name in joined_rows.column_names if "__" in name]

@@ -84,7 +84,7 @@ def join_local(
     **options: Any,
 ) -> JoinReport:
     """Runs a point-in-time join in this process. See ``Join`` for the ``options``."""
-    thread_count = min(pa.cpu_count(), MAX_THREADS)
+    thread_count = local_threads()
     runner = thread_runner(progress, thread_count)
     return run_join(
         open_table, plan, lake, spine, Path(out), runner, thread_count, small_tasks=True, **options
@@ -244,6 +244,11 @@ def _count_spine_rows(spine: pa.Table | str | Path) -> int:
     if isinstance(spine, pa.Table):
         return int(spine.num_rows)
     return sum(row_count(file) for file in list_data_files([spine]))
+
+
+def local_threads() -> int:
+    """Returns how many tasks this process runs at once."""
+    return int(min(pa.cpu_count(), MAX_THREADS))
 
 
 def thread_runner(

@@ -129,15 +129,15 @@ def _cluster_join(
 
 
 def select_runner(
-    platform: Installation, job: str, row_count: int, on_progress: ProgressCallback
+    platform: Installation, job: str, row_count: int, on_progress: ProgressCallback, threads: int
 ) -> tuple[StageRunner, str]:
     """Returns the task runner for a job of this size, and the URL for intermediate files.
 
-    The URL is empty if all tasks can use the local disk.
+    The URL is empty if all tasks can use the local disk. ``threads`` apply without a cluster.
     """
     cluster = platform.cluster()
     if cluster is None or row_count < LARGE_ROWS:
-        return thread_runner(on_progress, job=job), ""
+        return thread_runner(on_progress, threads, job), ""
     connect(cluster)
     from tondo.features.on_ray.runner import RayRunner
 

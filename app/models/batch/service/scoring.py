@@ -27,6 +27,7 @@ from tondo.features.derived.side_tables import locate_plan
 from tondo.features.findings import Finding
 from tondo.features.findings.reporting import stop_on_errors
 from tondo.features.offline.checks.empty_features import read_result_batches
+from tondo.features.offline.joining.engine import local_threads
 from tondo.features.offline.joining.snapshots import pin_snapshots, resolve_snapshots
 from tondo.features.offline.outputs import remote_scratch_dir
 from tondo.features.offline.tables.changes import ReadTables
@@ -190,7 +191,11 @@ class VersionScorer:
     def _predict(self, model: BatchModel, joined: Path) -> Iterator[ReadTables]:
         """Scores the joined rows, staging them in shared storage for remote nodes."""
         rows = pq.read_metadata(joined).num_rows
-        runner, exchange = select_runner(self.platform, "predictions", rows, self.on_progress)
+        # Other runtimes have threads or a process of their own.
+        threads = local_threads() if self.package.manifest.parity.served == "trees" else 1
+        runner, exchange = select_runner(
+            self.platform, "predictions", rows, self.on_progress, threads
+        )
         with ExitStack() as stack:
             scratch = str(joined.parent)
             if exchange:

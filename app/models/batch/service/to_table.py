@@ -42,11 +42,13 @@ from tondo.features.definitions.sources import Source
 from tondo.features.findings import Finding
 from tondo.features.findings.results import read_findings, with_findings
 from tondo.features.offline.checks.empty_features import read_result_batches
+from tondo.features.offline.joining.engine import local_threads
 from tondo.features.offline.joining.spine import repartition
 from tondo.features.offline.lake import Condition, TableInfo, TableSpec
 from tondo.features.offline.metadata_cache import sharing_metadata
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.tables.changes import ReadTables
+from tondo.features.system.lake_files import prefetch_map
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.batch import FAMILY_COLUMN, RANK, VERSION_COLUMN, rows_after
 
@@ -84,7 +86,8 @@ class _TableRun:
         self, platform: Platform, batch: Batch, table: str, project: str, advance: ProgressCallback
     ) -> None:
         self._platform, self._batch, self._table, self._project = platform, batch, table, project
-        self._lake, self._erasures = platform.lake(), file_signature(platform.home.pending_erasures)
+        self._lake = platform.iceberg_lake()
+        self._erasures = file_signature(platform.home.pending_erasures)
         self._scorer = create_scorer(platform, batch, advance)
         self._now = batch.now or platform.clock.now()
         self._info: TableInfo | None = None
@@ -241,9 +244,11 @@ class _TableRun:
             quota.check_tables(files())
             lake.create(TableSpec(self._table, schema.remove_metadata(), sort_by=(time_column,)))
             register_table(lake, batch.model.family, self._table)
-            check = self._check_not_erased
-            lake.append(self._table, files(), digest=batch.run, summary=summary, check=check)
-        return sum(map(len, read()))
+            with lake.writing(self._table):
+                staged = [*prefetch_map(partial(lake.stage, self._table), files(), local_threads())]
+                lake.check_staged(self._table, staged, self._check_not_erased)
+                lake.commit(self._table, staged, digest=batch.run, summary=summary)
+        return sum(each.rows for each in staged)
 
     def _check_not_erased(self, pending: object) -> None:
         if file_signature(self._platform.home.pending_erasures) != self._erasures:
