@@ -2,7 +2,8 @@
 
 The loop gets the joined rows, and has the same parameters, early stopping and one thread. Tondo's
 training also fits the global model. Its whole run adds the join, the comparison of each partition
-with the global model, the package, its validation and the evaluation.
+with the global model, the package, its validation and the evaluation. The single model has as
+many trees as a typical partition.
 """
 
 from __future__ import annotations
@@ -49,9 +50,12 @@ def measure(folder: Path, stores: int) -> tuple[Json, dict[str, float]]:
     sales = generate_sales(stores * _ROWS_PER_STORE, stores, start=start)
     store.apply(write_project(folder / "partitions-project"))
     store.ingest("sales", sales)
-    single = store.train(FAMILY, local=True)
+    store.train(FAMILY, local=True, rounds=1)  # starts the processes that check models
     with _cpu_seconds() as run_s:
         run = store.train(FAMILY, local=True, partition_by="store_id")
+    boosters = [each for value, each in store.fitted_model(run).items() if value is not None]
+    rounds = round(median(each.num_boosted_rounds() for each in boosters))
+    single = store.train(FAMILY, local=True, rounds=rounds, early_stopping=0)
     plan = resolve(platform.library(), "demand")
     rows = join_table(plan, platform.lake(), sales, time_column="ts")
     with _cpu_seconds() as loop_s:
