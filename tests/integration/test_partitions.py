@@ -50,6 +50,8 @@ def test_each_store_is_served_by_the_better_model(store, tmp_path, request):
     run = store.train(FAMILY, promote=True, partition_by="store_id", **SETTINGS)
     assert store.model(FAMILY)["version"] == 2
     assert run["metrics"]["rmse"] < 0.8 * single["metrics"]["rmse"]
+    assert "5 of 6 values of store_id" in run["notes"][0]
+    assert "is better than the global model alone" in run["notes"][0]
     parts, rows = store.partitions(run), store.test_predictions(run)
     assert {*parts.index[parts.model == "own"]} == {*"01234"}
     assert parts.reason[str(SMALL)] == "too few rows"

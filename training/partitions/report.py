@@ -14,6 +14,7 @@ from tondo.training.package.partitions import GLOBAL, Partition, Partitions, row
 from tondo.training.results import PartitionResult, PartitionResults
 from tondo.training.scoring.evaluation import outcomes
 from tondo.training.scoring.metrics import measure
+from tondo.training.scoring.paired import metric_improvement
 
 
 def measure_partitions(
@@ -65,9 +66,16 @@ def partition_notes(model: CanvasModel, results: PartitionResults | None) -> lis
     parts = [each for each in results["parts"] if each["value"] is not None]
     count = sum(each["model"] == "own" for each in parts)
     note = f"{count:,} of {len(parts):,} values of {results['by']} have their own model."
-    if count and results["test_global"] is not None:
-        score = format_score(results["test_global"])
-        return [f"{note} The global model alone has the {model.metric} {score} on the test rows."]
+    if (
+        count
+        and (served := results["test"]) is not None
+        and (alone := results["test_global"]) is not None
+    ):
+        verdict = "better" if metric_improvement(model.metric, served, alone) > 0 else "no better"
+        scores = f"{model.metric} {format_score(served)} against {format_score(alone)}"
+        return [
+            f"{note} On the test rows, that is {verdict} than the global model alone: {scores}."
+        ]
     if all(each["validation_global"] is None for each in parts):
         return [f"{note} A value needs min_rows={model.min_partition_rows:,} training rows."]
-    return [f"{note} None was better than the global model on its validation rows."]
+    return [f"{note} None was clearly better than the global model on its validation rows."]

@@ -22,10 +22,10 @@ from tondo.training.trainers.offsets import Offset
 from tondo.training.trainers.port import FittedModel, PartitionJob
 
 MIN_VALIDATION_ROWS = 30
-TOO_FEW_ROWS, NOT_BETTER = "too few rows", "not better"
+TOO_FEW_ROWS, NOT_BETTER = "too few rows", "not clearly better"
 _GROUPS = 10
-_LEVEL = 0.16
-"""One standard error. A model that was stopped on the same rows has a smaller lead by chance."""
+_LEVEL = 0.025
+"""Among many values, some lead by chance, and a model of few rows fails more often on rare ones."""
 
 
 def plan_partitions(

@@ -18,6 +18,8 @@ MODEL = CanvasModel(
         test=(NOVEMBER, datetime(2014, 1, 1, tzinfo=NEW_YORK)),
     ),
     answer="value",
+    # One airport has too few long delays for its trees to learn that they last.
+    offset="gate:dep_delay",
     partition_by="dest",
     min_rows=2_000,
     parameters={"max_depth": 4, "eta": 0.2, "min_child_weight": 20},
