@@ -15,6 +15,8 @@ from tondo.features.offline.lake import MARK_PREFIX, Lake
 
 PREDICTED_AT = "predicted_at"
 """The column with the time at which a table's row was scored."""
+PREDICTED_FROM = "predicted_from"
+"""The column with the table that a row came from. Two tables may have the same ids."""
 _FORMAT = 1
 
 

@@ -10,6 +10,7 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.app.catalog.row_origins import RowLineage, origin_summary_entry, origins_from_summary
@@ -32,6 +33,7 @@ from tondo.app.models.batch.service.models import versions_of
 from tondo.app.models.batch.service.new_rows import RowIdentity
 from tondo.app.models.batch.service.scored_tables import (
     PREDICTED_AT,
+    PREDICTED_FROM,
     ScoredTable,
     parse_scored_table,
     register_table,
@@ -191,8 +193,14 @@ class _TableRun:
         where = [Condition(FAMILY_COLUMN, "==", model.family)]
         where += [Condition(VERSION_COLUMN, "==", model.version)] * self._batch.is_pinned
         where += [Condition(RANK, "==", 1)] * (self._is_ranked and RANK in self._info.schema.names)
-        columns = identity.columns
-        return read_ranges(self._lake, self._table, snapshot, columns, time_column, days, where)
+        columns, spine = identity.columns, self._batch.rows
+        read = partial(read_ranges, self._lake, self._table, snapshot)
+        if not (isinstance(spine, str) and PREDICTED_FROM in self._info.schema.names):
+            return read(columns, time_column, days, where)
+        return (
+            rows.filter(pc.equal(rows[PREDICTED_FROM], spine).fill_null(True)).select(columns)
+            for rows in read([*columns, PREDICTED_FROM], time_column, days, where)
+        )
 
     @property
     def _is_ranked(self) -> bool:
@@ -201,8 +209,8 @@ class _TableRun:
     def _check_columns(self, path: Path) -> None:
         """Raises BadInput if the table backs a source, and a row lacks one of its timestamps."""
         schema, total = pq.read_schema(path), pq.read_metadata(path).num_rows
-        if PREDICTED_AT in schema.names:
-            message = f"input column {PREDICTED_AT!r} conflicts with an output column"
+        for name in sorted({PREDICTED_AT, PREDICTED_FROM}.intersection(schema.names)):
+            message = f"input column {name!r} conflicts with an output column"
             raise BadInput(message, "Rename the column.")
         for source in _sources_of(self._platform, self._table):
             for name in sorted({source.event_time, source.available_at} - {PREDICTED_AT}):
@@ -220,13 +228,18 @@ class _TableRun:
 
     def _commit(self, read: ReadTables, time_column: str, covered: dict[str, int] | None) -> int:
         lake, batch, now = self._lake, self._batch, self._platform.clock.now()
-        timestamp = pa.scalar(now, pa.timestamp("us", "UTC"))
+        constants = {PREDICTED_AT: pa.scalar(now, pa.timestamp("us", "UTC"))}
+        constants |= {PREDICTED_FROM: pa.scalar(batch.rows)} if isinstance(batch.rows, str) else {}
+
+        def with_constants(rows: pa.Table) -> pa.Table:
+            for name, value in constants.items():
+                rows = rows.append_column(name, pa.repeat(value, len(rows)))
+            return rows
 
         def files() -> Iterator[pa.Table]:
-            for rows in repartition(read(), _LAKE_FILE_ROWS):
-                yield rows.append_column(PREDICTED_AT, pa.repeat(timestamp, len(rows)))
+            return map(with_constants, repartition(read(), _LAKE_FILE_ROWS))
 
-        schema = next(read()).schema.append(pa.field(PREDICTED_AT, timestamp.type))
+        schema = with_constants(next(read())[:0]).schema
         record = ScoredTable(
             self._table,
             batch.model.family,

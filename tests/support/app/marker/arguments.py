@@ -66,6 +66,7 @@ def values_of(world: World, project: str, work: list[str]) -> Values:
         ("digest",): ids["digests"],
         ("digests",): [ids["digests"]],
         ("table",): tables,
+        ("into",): ["lake.scores"],
         ("project",): [project],
         ("job",): [f"{project}-job", f"{project}-job@{project}"],
         ("prompt",): [f"{project}%2Fnote", {"id": f"{project}/note", "variables": {"who": "e1"}}],

@@ -169,3 +169,17 @@ def test_a_table_of_an_earlier_release_gets_only_its_missing_rows(platform, vers
     )
     assert predict(platform, version, tmp_path / "new.parquet", "lake.scores", "run-2")["rows"] == 2
     assert lake.scan("lake.scores")["predicted_at"].null_count == 3
+
+
+@one_model
+def test_equal_rows_of_two_tables_are_both_scored(platform, version):
+    lake, counts = platform.lake(), []
+    for name in ("lake.east", "lake.west"):
+        lake.create(TableSpec(name, spine().schema))
+        lake.append(name, spine())
+    for index, name in enumerate(["lake.east", "lake.west"] * 2):
+        result = predict(
+            platform, version, name, "lake.scores", f"run-{index}", is_pinned=index > 1
+        )
+        counts.append(result["rows"])
+    assert counts == [5, 5, 0, 0]
