@@ -27,6 +27,8 @@ from tondo.training.gates.comparison import decline_remark
 from tondo.training.package.answer import Answer
 from tondo.training.package.columns import MatrixColumn
 from tondo.training.package.output_matching import describe_served_outputs, levels_warning
+from tondo.training.package.partitions import Partition
+from tondo.training.partitions.selection import _failure_remark
 from tondo.training.trainers.native_import import median_remark
 
 RANDOM = np.random.default_rng(0)
@@ -117,6 +119,12 @@ def constant_feature(lab):
 def crossing_quantiles(lab):
     rule = f"rows[['r__a']].assign(high=rows.r__a + {lab('rows.r__b', 1)}).to_numpy()"
     train(prepare(lab, "train=own, answer='quantiles', quantiles=(0.1, 0.9)", rule=rule))
+
+
+@case
+def failed_partition(lab):
+    parts = [Partition("a", b"model"), Partition("b", lab(b"", b"model"), reason="failed: no luck")]
+    return filter(None, [_failure_remark(SimpleNamespace(partition_by="city"), parts)])
 
 
 @case

@@ -79,5 +79,7 @@ def test_resources_are_what_the_platform_takes() -> None:
     families = {by_kind[kind].spec["family"] for kind in ("Deployment", "Monitor")}
     assert families == {"flights.arrival_delay"}
     models = {each.name for each in loaded.resources if each.kind == "ModelFamily"}
-    assert models == {f"flights.arrival_{what}" for what in ("delay", "minutes", "outcome")}
+    assert models == {
+        f"flights.arrival_{what}" for what in ("by_airport", "delay", "minutes", "outcome")
+    }
     assert by_kind["Rule"].spec["given"] == by_kind["Monitor"].name
