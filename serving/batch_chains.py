@@ -57,7 +57,7 @@ class ChainBatch:
         """Raises BadInput if no part ran for some row."""
         if count := int(np.count_nonzero(~np.logical_or.reduce([*self._masks.values()]))):
             raise BadInput(
-                f"the conditions of no part of the chain are met in {format_row_count(count)}",
+                f"no part of the chain applies to {format_row_count(count)}",
                 "Add a part without conditions to the chain.",
             )
 

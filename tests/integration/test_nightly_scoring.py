@@ -5,6 +5,7 @@ from __future__ import annotations
 from unittest.mock import patch
 
 import pandas as pd
+import pyarrow as pa
 import pytest
 from sklearn.metrics import roc_auc_score
 
@@ -24,6 +25,7 @@ from tondo.app.models.batch.service.to_table import _TableRun
 from tondo.app.monitoring.alerts.service.automation_alerts import refresh_alerts
 from tondo.app.monitoring.quality import PeriodicChecks
 from tondo.features.durations import DAY, HOUR
+from tondo.features.offline.lake import TableSpec
 from tondo.training import CanvasModel, RollingSplit, Spine
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("tondo_home")]
@@ -244,3 +246,23 @@ def test_equal_rows_get_the_outcomes_of_their_own_events(tmp_path):
     (row,) = shop.store.quality(FAMILY)["versions"]
     assert (row["labelled"], row["metrics"]["auc"]) == (120, 0.5)
     assert len(shop.store.read_table("lake.scores", columns="prediction")) == 120
+
+
+def test_ids_of_another_table_find_no_outcomes(tmp_path):
+    shop = NightlyShop(tmp_path)
+    shop.clock.advance(DAY)
+    shop.load(HISTORY)
+    quotes = shop.table("lake.orders")[-60:].assign(customer_id="stranger")
+    quotes = pa.Table.from_pandas(
+        quotes[["order_id", "customer_id", "amount", "ts"]], preserve_index=False
+    )
+    quotes = quotes.cast(
+        pa.schema(
+            map(shop.platform.lake().describe("lake.orders").schema.field, quotes.column_names)
+        )
+    )
+    shop.platform.lake().create(TableSpec("lake.quotes", quotes.schema))
+    shop.platform.lake().append("lake.quotes", quotes)
+    shop.store.write_predictions(FAMILY, "lake.quotes", "lake.scores", time="ts")
+    (row,) = shop.store.quality(FAMILY)["versions"]
+    assert row["predictions"] > 0 == row["labelled"]

@@ -121,7 +121,7 @@ def test_a_model_that_is_not_better_is_not_used(store, framework, answer):
     random = np.random.default_rng(0)
     rows = pd.DataFrame(random.normal(size=(9_000, 4)), columns=[*"abcd"]).assign(id=range(9_000))
     rows["city"] = random.choice(["odd", *"uvwxyz"], len(rows))
-    signal = np.where(rows.city == "odd", -rows.a - rows.b - rows.c, rows.a + rows.b + rows.d)
+    signal = np.where(rows.city == "odd", rows.a - rows.b, rows.a + rows.b / 4 + rows.d / 4)
     signal += random.normal(size=len(rows))
     labels = {"probability": signal > 0, "classes": np.digitize(signal, [-1, 1]).astype(str)}
     rows["y"] = labels.get(answer, signal)
@@ -144,7 +144,11 @@ def test_a_model_that_is_not_better_is_not_used(store, framework, answer):
     )
     parts = store.partitions(store.train(model, local=True))
     assert parts.model["odd"] == "own"
-    assert parts.validation_own["odd"] != parts.validation_global["odd"]
+    gains = (parts.validation_own - parts.validation_global) * (
+        1 if answer == "probability" else -1
+    )
+    assert (gains[parts.model == "own"] > 0).all()
+    assert {*parts.reason[parts.model != "own"]} == {"not clearly better"}
     for name, hint in (("town", "city"), ("row:a", "a string")):
         with pytest.raises(DefinitionError) as error:
             store.train(replace(model, partition_by=name), local=True)

@@ -25,20 +25,21 @@ def check_partition_fields(
 ) -> None:
     """Raises DefinitionError if a model cannot be partitioned by ``name``."""
     if not name:
-        problem, hint = "min_rows needs partition_by" * (min_rows is not None), "Remove it."
-    elif min_rows is not None and min_rows < 2:
-        problem, hint = "min_rows must be at least 2", f"The default is {DEFAULT_MIN_ROWS}."
-    elif framework not in ("xgboost", "lightgbm"):
-        problem = "partition_by needs xgboost or lightgbm"
+        if min_rows is not None:
+            raise DefinitionError(f"{family}: min_rows needs partition_by", "Remove it.")
+        return
+    if min_rows is not None and min_rows < 2:
+        hint = f"The default is {DEFAULT_MIN_ROWS}."
+        raise DefinitionError(f"{family}: min_rows must be at least 2", hint)
+    if framework not in ("xgboost", "lightgbm"):
         hint = "Give a network the value as a string feature, for which it learns an embedding."
-    elif kind not in ROW_KINDS:
-        problem = "a ranking cannot be partitioned, since scores of different models are unrelated"
-        hint = "Remove partition_by."
-    else:
-        problem = "start_from does not work with partition_by" * bool(start_from)
+        raise DefinitionError(f"{family}: partition_by needs xgboost or lightgbm", hint)
+    if kind not in ROW_KINDS:
+        hint = "Remove partition_by. Scores of different models cannot be ranked together."
+        raise DefinitionError(f"{family}: a ranking model cannot be partitioned", hint)
+    if start_from:
         hint = "Remove one of them."
-    if problem:
-        raise DefinitionError(f"{family}: {problem}", hint)
+        raise DefinitionError(f"{family}: start_from does not work with partition_by", hint)
 
 
 class PartitionedModel(Protocol):

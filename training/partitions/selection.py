@@ -44,8 +44,10 @@ def plan_partitions(
             len(train_rows.get(code, ())) >= model.min_partition_rows
             and len(validation_rows.get(code, ())) >= MIN_VALIDATION_ROWS
         )
-        rounds = model.rounds * has_enough_rows if tested is None else tested.get(value, 0)
-        members += [(code, value, rounds)] * bool(rounds and code in train_rows)
+        if tested is None and has_enough_rows:
+            members.append((code, value, model.rounds))
+        elif tested is not None and value in tested and code in train_rows:
+            members.append((code, value, tested[value]))
     return PartitionJob(column.name, tuple(members))
 
 
@@ -90,25 +92,27 @@ class _Judge:
         self._groups = jackknife_groups(model, validation.table)
 
     def __call__(self, part: Partition, rows: Ints) -> Partition:
-        metric, shared = self._model.metric, Predictions(self._global.take(rows), self._answer)
+        metric, baseline = self._model.metric, Predictions(self._global.take(rows), self._answer)
         scores = self._predict(part.model, self._split.matrix[rows])
-        own = Predictions(shared.outcomes.with_scores(scores), self._answer)
+        candidate = Predictions(baseline.outcomes.with_scores(scores), self._answer)
         if np.isfinite(scores).all():
-            part = replace(part, own_score=own.metric(metric), global_score=shared.metric(metric))
-            if self._is_better(own, shared, rows):
+            part = replace(
+                part, own_score=candidate.metric(metric), global_score=baseline.metric(metric)
+            )
+            if self._is_better(candidate, baseline, rows):
                 return part
         return replace(part, model=b"", reason=NOT_BETTER)
 
-    def _is_better(self, own: Predictions, shared: Predictions, rows: Ints) -> bool:
+    def _is_better(self, candidate: Predictions, baseline: Predictions, rows: Ints) -> bool:
         metric, loss = self._model.metric, self._model.kind.loss
         # A better order within a partition says nothing about how its scores compare with others'.
-        if any(compute_lead(each, own, shared) <= 0 for each in {metric, loss or metric}):
+        if any(compute_lead(each, candidate, baseline) <= 0 for each in {metric, loss or metric}):
             return False
         groups = self._groups[rows]
         if len(np.unique(groups)) < _GROUPS:  # the partition is one entity, or one span of time
             groups = np.arange(len(rows)) * _GROUPS // len(rows)
         groups = np.unique(groups, return_inverse=True)[1] % _GROUPS
-        return is_significant(metric, own, shared, groups, _LEVEL)
+        return is_significant(metric, candidate, baseline, groups, _LEVEL)
 
     def _predict(self, content: bytes, matrix: Matrix) -> Floats:
         scores = open_tree_model(self._framework, content).predict(matrix)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -83,12 +83,14 @@ def hide_column(job: TrainingJob, name: str) -> TrainingJob:
 def run_here(report: ProgressReporter) -> RunPartitions:
     """Returns a runner that fits one partition after the other."""
 
-    def run(task: Callable[[PartitionRows], Partition], work: PartitionWork) -> Iterator[Partition]:
-        for index, rows in enumerate(work):
-            yield task(rows)
-            report(Progress(STEP, index + 1, len(work)))
+    def run(task: Callable[[PartitionRows], Partition], work: PartitionWork) -> list[Partition]:
+        parts = []
+        for rows in work:
+            parts.append(task(rows))
+            report(Progress(STEP, len(parts), len(work)))
+        return parts
 
-    return lambda task, work: [*run(task, work)]
+    return run
 
 
 def _fit_partition(

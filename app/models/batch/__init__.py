@@ -10,6 +10,6 @@ if TYPE_CHECKING:
     from .results import BatchPredictionResult
     from .service.features import frozen_view_reason, frozen_view_warnings
     from .service.periods import find_late_inputs, score_period
-    from .service.scored_tables import PREDICTED_AT, ScoredTable, scored_tables
+    from .service.scored_tables import PREDICTED_AT, PREDICTED_FROM, ScoredTable, scored_tables
 else:
     __getattr__, __dir__ = lazy_exports(__name__)

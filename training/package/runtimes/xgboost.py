@@ -20,6 +20,7 @@ from tondo.training.package.xgboost_files import select_classes, tree_section
 _LEVELS_PATTERN = re.compile(
     rb"quantile_alpha.{1,16}?[\[(]([\d.eE+\-, ]+,[\d.eE+\-, ]+)[\])]", re.DOTALL
 )
+"""Finds a list of several quantile levels in JSON or UBJSON, without parsing all the trees."""
 
 
 class XGBoostRuntime(Runtime):

@@ -25,7 +25,7 @@ _HIDDEN = "a schedule of another project"
 
 
 class Awaited(NamedTuple):
-    """What a run waits for: the ``address`` of a schedule or a source."""
+    """A schedule or source that blocks a run, with the reason and a hint."""
 
     address: str
     reason: str

@@ -41,7 +41,7 @@ _RUN_ID_PATTERN = re.compile(r"[\w.-]+")
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """What to score. Raises BadInput for an invalid ``run``.
+    """A batch prediction request. Raises BadInput if the run ID is invalid.
 
     Attributes:
         rows: A file, the stored name of a lake table, or entities.

@@ -82,7 +82,7 @@ def predict_to_table(
 
 
 class _TableRun:
-    """One attempt, which an erasure makes void: its rows may have been read before it."""
+    """A single attempt. A concurrent erasure aborts it, since it may have read erased rows."""
 
     def __init__(
         self, platform: Platform, batch: Batch, table: str, project: str, advance: ProgressCallback
@@ -110,7 +110,7 @@ class _TableRun:
         ):
             rows = folder.once("rows", partial(self._write_new_rows, folder.path))
             if self._info and not rows["count"]:
-                return self._unchanged(f"{table} lacks no prediction for these rows"), False
+                return self._unchanged(f"{table} already has predictions for all these rows"), False
             path, findings = folder.path / rows["file"], [Finding(**f) for f in rows["findings"]]
             with self._scorer.score(path, rows["time"], folder, findings) as predictions:
                 count = self._commit(predictions.read, rows["time"], rows["covered"])

@@ -26,7 +26,7 @@ _SCHEDULE_KINDS = {
     "derivation": ("source", "tondo features derive {name}"),
     "materialization": ("view", "tondo features materialize {name}"),
     "prediction": ("predict", "tondo why Schedule/{schedule}"),
-    "step": ("run", "ray job logs step-{schedule}"),
+    "step": ("run", "tondo why Schedule/{schedule}"),
 }
 """The field that a kind of schedule has, and the command that shows its error."""
 

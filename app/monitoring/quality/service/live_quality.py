@@ -103,7 +103,7 @@ def live_quality(
             log, counts = _sample_log_table(lake, table, model, filters, period)
         else:
             bounds = [each for each in filters if each.column == "at"]
-            log, counts = sample_as_log(platform, table, bounds, period.every, ids)
+            log, counts = sample_as_log(platform, table, bounds, period.every, model.spine.place)
         if counts:
             on_progress("join outcomes", 3 * index + 1, 3 * len(tables))
             outcomes = log_outcomes(
@@ -128,7 +128,7 @@ def live_quality(
     }
     notes = [RETURNED_ITEMS_NOTE] if model.candidates else []
     if any("table" in row for row in rows):
-        notes.append("of a table, only the rows after each version's training data are measured")
+        notes.append("batch predictions count only for rows newer than the version's training data")
     if weight := model.spine.weight_text():
         notes.append(f"the metrics weight each prediction by {weight}")
     if unweighted_count:

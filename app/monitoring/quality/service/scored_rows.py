@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
 import numpy as np
 import orjson
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.app.data.features import join_in_small_tasks, load_version_plan
 from tondo.app.errors import NotFound
 from tondo.app.installation.stores.definitions import MetadataAndLake
-from tondo.app.models.batch import PREDICTED_AT, ScoredTable, scored_tables
+from tondo.app.models.batch import PREDICTED_AT, PREDICTED_FROM, ScoredTable, scored_tables
 from tondo.app.operations.project_lookup import family_project
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.derived.side_tables import locate_plan
@@ -82,15 +83,15 @@ def sample_as_log(
     table: ScoredTable,
     bounds: Sequence[Condition],
     every: int,
-    ids: Collection[str],
+    spine: str,
 ) -> tuple[pa.Table, dict[Stratum, StratumCount]]:
     """Returns a sample of a table's predictions in the form of the log, and counts of all.
 
     ``bounds`` are conditions on ``at``. Rows that a version may have learned from are left out.
-    ``ids`` are the columns that name a row's event.
+    Rows keep their event ids unless they came from another table than the model's ``spine``.
     """
     lake, cutoffs, plans = platform.lake(), dict[int, int](), dict[int, ServicePlan]()
-    events = LakeEvents(lake, table.table)
+    events, ids = LakeEvents(lake, table.table), event_id_types(platform, table, spine)
     where = [Condition(table.time_column, each.operator, each.value) for each in bounds]
     where.append(Condition(FAMILY_COLUMN, "==", table.family))
 
@@ -114,10 +115,16 @@ def sample_as_log(
                 key = table.family, version
                 if plan := load_version_plan(platform.artifacts(), gallery, key):
                     plans[version] = plan
-        inputs = [*{n: 0 for plan in plans.values() for n in _input_columns(plan, events.names())}]
-        inputs += [name for name in ids if name not in inputs]
-        rows = sample_strata(read([*inputs, PREDICTION]), counts, every, [_ROW])
-    values = {name: _json_values(rows[f"input.{name}"]) for name in inputs}
+        names = (name for plan in plans.values() for name in _input_columns(plan, events.names()))
+        inputs = [*dict.fromkeys([*names, *ids])]
+        origin = [PREDICTED_FROM] if PREDICTED_FROM in events.names() else []
+        rows = sample_strata(read([*inputs, *origin, PREDICTION]), counts, every, [_ROW])
+    columns = {name: rows[f"input.{name}"] for name in inputs}
+    if origin:
+        is_from_spine = pc.equal(rows[f"input.{PREDICTED_FROM}"], spine).fill_null(True)
+        required = {n for plan in plans.values() for each in plan.required_columns for n in each}
+        columns |= {n: pc.if_else(is_from_spine, columns[n], None) for n in ids.keys() - required}
+    values = {name: _json_values(column) for name, column in columns.items()}
     fields = [orjson.dumps({n: each[i] for n, each in values.items()}) for i in range(len(rows))]
     log = rows.select(["version", "at"]).append_column(PREDICTION, rows[f"input.{PREDICTION}"])
     for name, column in {
