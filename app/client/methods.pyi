@@ -140,6 +140,7 @@ class PredictToFileOptions(WrittenOptions, total=False):
     part: Literal["", "query", "item"]
     run: str
     k: int | None
+    allow_stale: bool
 
 class PromoteOptions(TypedDict, total=False):
     force: bool
@@ -278,6 +279,7 @@ class DeclaredMethods:
         part: Literal["", "query", "item"] = "",
         run: str = "",
         k: int | None = None,
+        allow_stale: bool = False,
         table: str = "",
         type: Literal["parquet", "csv", "arrow"] = "parquet",
         **written: Unpack[WrittenOptions],
@@ -295,6 +297,7 @@ class DeclaredMethods:
         part: Literal["", "query", "item"] = "",
         run: str = "",
         k: int | None = None,
+        allow_stale: bool = False,
         table: str = "",
         **written: Unpack[WrittenOptions],
     ) -> BatchPredictionResult: ...

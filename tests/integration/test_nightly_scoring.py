@@ -20,7 +20,7 @@ from tests.support.app.nightly_shop import (
     rows_of,
 )
 from tondo import open as open_store
-from tondo.app.errors import BadInput, DefinitionError
+from tondo.app.errors import BadInput, Conflict, DefinitionError
 from tondo.app.models.batch.service.to_table import _TableRun
 from tondo.app.monitoring.alerts.service.automation_alerts import refresh_alerts
 from tondo.app.monitoring.quality import PeriodicChecks
@@ -252,6 +252,7 @@ def test_ids_of_another_table_find_no_outcomes(tmp_path):
     shop = NightlyShop(tmp_path)
     shop.clock.advance(DAY)
     shop.load(HISTORY)
+    shop.derive("visits")
     quotes = shop.table("lake.orders")[-60:].assign(customer_id="stranger")
     quotes = pa.Table.from_pandas(
         quotes[["order_id", "customer_id", "amount", "ts"]], preserve_index=False
@@ -266,3 +267,25 @@ def test_ids_of_another_table_find_no_outcomes(tmp_path):
     shop.store.write_predictions(FAMILY, "lake.quotes", "lake.scores", time="ts")
     (row,) = shop.store.quality(FAMILY)["versions"]
     assert row["predictions"] > 0 == row["labelled"]
+
+
+def test_a_command_stores_stale_predictions_only_on_request(tmp_path):
+    shop = NightlyShop(tmp_path)
+    shop.store.write_predictions(FAMILY, "lake.orders", "lake.scores")
+    scored, days = len(shop.table("lake.scores")), range(HISTORY, HISTORY + 4)
+    shop.clock.advance(len(days) * DAY)
+    for day in days:
+        shop.load(day, "orders")
+    with pytest.raises(Conflict, match="features are stale") as error:
+        shop.store.write_predictions(FAMILY, "lake.orders", "lake.scores")
+    assert "allow_stale=True" in error.value.hint
+    assert len(shop.table("lake.scores")) == scored
+    shop.store.write_predictions(FAMILY, "lake.orders", "lake.early", allow_stale=True)
+    assert shop.table("lake.early").degradation_level.max() == 1
+    for day in days:
+        shop.load(day, "clicks")
+    shop.derive("visits")
+    shop.store.write_predictions(FAMILY, "lake.orders", "lake.scores")
+    scores = shop.table("lake.scores")
+    assert sorted(scores.order_id) == sorted(shop.table("lake.orders").order_id)
+    assert "degradation_level" not in scores

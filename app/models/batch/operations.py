@@ -54,6 +54,9 @@ class RowsToScore(Request):
         ),
         Option("--k -k"),
     ] = None
+    allow_stale: Annotated[
+        bool, doc("Add predictions to a table even if a source of their features is late.")
+    ] = False
 
 
 class Prediction(RowsToScore):
@@ -144,6 +147,7 @@ def _read_batch(platform: Platform, who: Identity, reference: str, request: Rows
         part=request.part,
         k=request.k,
         is_pinned=isinstance(read_reference(reference)[1], int),
+        refuses_stale=isinstance(request, TablePrediction) and not request.allow_stale,
     )
 
 

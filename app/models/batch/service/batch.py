@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import pyarrow as pa
@@ -49,6 +50,7 @@ class Batch:
         now: The time by which a forecast is made (UTC µs), if not the present.
         is_pinned: Whether the version was named by its number. A table's rows then count as scored
             only if this version has scored them.
+        refuses_stale: Whether it is an error if a late source makes features stale.
     """
 
     model: BatchVersion
@@ -61,6 +63,7 @@ class Batch:
     part: str = ""
     k: int | None = None
     is_pinned: bool = False
+    refuses_stale: bool = False
 
     def __post_init__(self) -> None:
         if not _RUN_ID_PATTERN.fullmatch(self.run):
@@ -109,17 +112,22 @@ class PreparedRows:
 def create_scorer(platform: Platform, batch: Batch, on_progress: ProgressCallback) -> Scorer:
     """Opens the batch's model. Raises BadInput if the options do not fit it."""
     model, k = batch.model, batch.k
+    open_version = partial(
+        VersionScorer,
+        platform,
+        run=batch.run,
+        on_progress=on_progress,
+        part=batch.part,
+        refuses_stale=batch.refuses_stale,
+    )
     if isinstance(model, ChainVersions):
         if k or batch.part:
             raise BadInput("a chain accepts neither --k nor --part", "Name one of its models.")
-        parts = {
-            name: VersionScorer(platform, version, batch.run, on_progress)
-            for name, version in model.parts.items()
-        }
+        parts = {name: open_version(version) for name, version in model.parts.items()}
         return ChainScorer(model, parts, batch.run, batch.now or platform.clock.now())
-    scorer = VersionScorer(platform, model, batch.run, on_progress, batch.part, k)
+    scorer = open_version(model, k=k)
     if k is None and isinstance(batch.rows, Entities) and scorer.package.manifest.candidates:
-        return VersionScorer(platform, model, batch.run, on_progress, batch.part, DEFAULT_TOP_K)
+        return open_version(model, k=DEFAULT_TOP_K)
     return scorer
 
 

@@ -13,7 +13,7 @@ import numpy as np
 import pyarrow.parquet as pq
 
 from tondo.app.data.features import create_join, derived_table_warnings, select_runner
-from tondo.app.errors import BadInput
+from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.compose import Platform
 from tondo.app.models.batch.service.candidates import (
     join_candidates,
@@ -62,6 +62,7 @@ class VersionScorer:
     Attributes:
         part: A tower, whose embeddings replace the predictions.
         k: The number of items for each row, which is then a user.
+        refuses_stale: Whether to raise Conflict if a late source makes features stale.
     """
 
     platform: Platform
@@ -70,6 +71,7 @@ class VersionScorer:
     on_progress: ProgressCallback
     part: str = ""
     k: int | None = None
+    refuses_stale: bool = False
 
     def __post_init__(self) -> None:
         check_not_pruned(self.version)
@@ -172,14 +174,16 @@ class VersionScorer:
         deadline = batch_deadline(platform, version, self._trained_plan)
         stale_count = _count_rows_after(inputs, time_column, deadline.time) if deadline else 0
         if deadline and stale_count:
-            findings.append(
-                Finding(
-                    "old-data",
-                    f"features are stale in {format_row_count(stale_count)}: {deadline.reason}",
-                    f"See the column {LEVEL_COLUMN}. Load newer rows, or score earlier times.",
-                    subject=version.family,
+            message = f"features are stale in {format_row_count(stale_count)}: {deadline.reason}"
+            # Before the deadline, the rows are in the future, and no load could help them.
+            if self.refuses_stale and deadline.time < platform.clock.now():
+                raise Conflict(
+                    f"{message}; {STOPPED}, since a table gets each row only once",
+                    "Load or derive the source, and try again. To accept stale features, add "
+                    "--allow-stale, or allow_stale=True in Python.",
                 )
-            )
+            hint = f"See the column {LEVEL_COLUMN}. Load newer rows, or score earlier times."
+            findings.append(Finding("old-data", message, hint, subject=version.family))
         return {
             "file": joined.name,
             "snapshots": snapshots,
