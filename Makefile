@@ -31,6 +31,9 @@ PIP_SETTINGS = \
 	if [ -n "$${PIP_FIND_LINKS:-}" ]; then export UV_FIND_LINKS="$${UV_FIND_LINKS:-$$PIP_FIND_LINKS}"; fi; \
 	export UV_HTTP_TIMEOUT="$${UV_HTTP_TIMEOUT:-300}"
 
+COMPILED := configs/compile_modules.py \
+	$(shell grep -rl --include='*.py' '^\# compiled with' features serving training)
+
 # Prerequisites that also count as changed when an older copy is moved into their place.
 INPUTS = $(2) $(if $(shell find $(2) -cnewer $(1) 2>/dev/null),FORCE)
 
@@ -42,7 +45,7 @@ help: ## list every target
 
 setup: $(READY) ## create .venv to run Tondo (needs only Python 3.14)
 
-$(READY): $(call INPUTS,$(READY),requirements.lock pyproject.toml hatch_build.py $(wildcard features/csrc/*))
+$(READY): $(call INPUTS,$(READY),requirements.lock pyproject.toml hatch_build.py $(COMPILED) $(wildcard features/csrc/*))
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info[:2] != (3, 14))' || \
 		{ echo "Tondo needs Python 3.14. Hint: install it, or name it: make $(MAKECMDGOALS) PYTHON=PATH" >&2; exit 1; }
 	@test -x $(BIN)/python3.14 || $(PYTHON) -m venv --clear $(VENV)
@@ -124,7 +127,7 @@ cluster-demo: setup ## run it on the servers that several machines share, all on
 # Earlier builds are removed, so that dist/tondo-*.whl is one file.
 dist: setup ## build the wheel, the sources, the client's wheel and the image's constraints into dist/
 	@rm -f $(OUT)/tondo-*.whl $(OUT)/tondo-*.tar.gz $(OUT)/tondo_client-*.whl
-	@$(PIP_SETTINGS); $(BIN)/uv build --quiet --out-dir $(OUT) . && \
+	@$(PIP_SETTINGS); $(BIN)/uv build --quiet --sdist --wheel --out-dir $(OUT) . && \
 		$(BIN)/uv build --quiet --wheel --out-dir $(OUT) configs/client
 	@cp requirements-dev.lock $(OUT)/constraints.txt
 

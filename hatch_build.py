@@ -1,4 +1,4 @@
-"""The layout, version and compiled module of Tondo's distributions.
+"""The layout, version and compiled modules of Tondo's distributions.
 
 The repository's top-level packages become one package, ``tondo``.
 """
@@ -8,6 +8,7 @@ import os
 import platform
 import runpy
 import shlex
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -27,6 +28,7 @@ _PLACES = {
 }
 _VERSION_FILE = "app/version.txt"
 _NATIVE_SOURCE, _NATIVE_MODULE = "features/csrc/module.c", "features/native.abi3.so"
+_EXTENSIONS = "features/extensions"
 _OLDEST_MACOS = "11.0"
 _exported_names = runpy.run_path(str(_ROOT / "features/system/lazy.py"))["exported_names"]
 
@@ -38,6 +40,7 @@ class Layout(BuildHookInterface):  # type: ignore[type-arg]
         """Prepares an editable install, a source distribution, the client's wheel or Tondo's."""
         if version == "editable":  # it imports tondo.py itself, and asks Git for its version
             self._compile(Path(self.root, _NATIVE_MODULE))
+            _compile_modules(Path(self.root), Path(self.root, _EXTENSIONS))
             return
         self._scratch = TemporaryDirectory()
         folder, files = Path(self._scratch.name), build_data["force_include"]
@@ -52,7 +55,10 @@ class Layout(BuildHookInterface):  # type: ignore[type-arg]
             files.update(_PLACES)
             if self._compile(folder / "native"):
                 files[str(folder / "native")] = prefix + _NATIVE_MODULE
-                build_data.update(pure_python=False, tag=f"cp314-abi3-{_platform_tag()}")
+            if _compile_modules(Path(self.root), folder / "extensions"):
+                files[str(folder / "extensions")] = prefix + _EXTENSIONS
+                python = f"cp{sysconfig.get_config_var('py_version_nodot')}"
+                build_data.update(pure_python=False, tag=f"{python}-{python}-{_platform_tag()}")
 
     def _compile(self, module: Path) -> bool:
         """Compiles the C module for all versions of Python; false without a compiler or headers."""
@@ -70,6 +76,23 @@ class Layout(BuildHookInterface):  # type: ignore[type-arg]
             return False
         partial.replace(module)  # another process may have the old one open
         return True
+
+
+def _compile_modules(root: Path, folder: Path) -> bool:
+    """Compiles the hot paths into ``folder``, unless ``CC=none``. Exits if that is impossible."""
+    compiler = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC"))[0]
+    if compiler == "none":
+        shutil.rmtree(folder, ignore_errors=True)
+        return False
+    if not (shutil.which(compiler) and Path(sysconfig.get_path("include"), "Python.h").exists()):
+        raise SystemExit(
+            f"Building Tondo needs a C compiler ({compiler}) and Python's headers.\n"
+            "Hint: install both. For a build with much slower predictions, set CC=none."
+        )
+    if sys.platform == "darwin":
+        os.environ.setdefault("MACOSX_DEPLOYMENT_TARGET", _OLDEST_MACOS)
+    runpy.run_path(str(_ROOT / "configs/compile_modules.py"))["compile_modules"](root, folder)
+    return True
 
 
 def _platform_tag() -> str:
