@@ -31,7 +31,7 @@ PIP_SETTINGS = \
 	if [ -n "$${PIP_FIND_LINKS:-}" ]; then export UV_FIND_LINKS="$${UV_FIND_LINKS:-$$PIP_FIND_LINKS}"; fi; \
 	export UV_HTTP_TIMEOUT="$${UV_HTTP_TIMEOUT:-300}"
 
-COMPILED := configs/compile_modules.py \
+COMPILED := features/compiled/build.py \
 	$(shell grep -rl --include='*.py' '^\# compiled with' features serving training)
 
 # Prerequisites that also count as changed when an older copy is moved into their place.
@@ -45,7 +45,7 @@ help: ## list every target
 
 setup: $(READY) ## create .venv to run Tondo (needs only Python 3.14)
 
-$(READY): $(call INPUTS,$(READY),requirements.lock pyproject.toml hatch_build.py $(COMPILED) $(wildcard features/csrc/*))
+$(READY): $(call INPUTS,$(READY),requirements.lock pyproject.toml hatch_build.py $(COMPILED))
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info[:2] != (3, 14))' || \
 		{ echo "Tondo needs Python 3.14. Hint: install it, or name it: make $(MAKECMDGOALS) PYTHON=PATH" >&2; exit 1; }
 	@test -x $(BIN)/python3.14 || $(PYTHON) -m venv --clear $(VENV)

@@ -9,7 +9,6 @@ import platform
 import runpy
 import shlex
 import shutil
-import subprocess
 import sys
 import sysconfig
 from collections.abc import Iterator
@@ -27,7 +26,6 @@ _PLACES = {
     "requirements-dev.lock": "tondo/requirements-dev.lock",  # the constraints of images
 }
 _VERSION_FILE = "app/version.txt"
-_NATIVE_SOURCE, _NATIVE_MODULE = "features/csrc/module.c", "features/native.abi3.so"
 _EXTENSIONS = "features/extensions"
 _OLDEST_MACOS = "11.0"
 _exported_names = runpy.run_path(str(_ROOT / "features/system/lazy.py"))["exported_names"]
@@ -39,7 +37,6 @@ class Layout(BuildHookInterface):  # type: ignore[type-arg]
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Prepares an editable install, a source distribution, the client's wheel or Tondo's."""
         if version == "editable":  # it imports tondo.py itself, and asks Git for its version
-            self._compile(Path(self.root, _NATIVE_MODULE))
             _compile_modules(Path(self.root), Path(self.root, _EXTENSIONS))
             return
         self._scratch = TemporaryDirectory()
@@ -53,29 +50,10 @@ class Layout(BuildHookInterface):  # type: ignore[type-arg]
                 files[str(file)] = prefix + file.relative_to(_ROOT).as_posix()
         elif self.target_name == "wheel":
             files.update(_PLACES)
-            if self._compile(folder / "native"):
-                files[str(folder / "native")] = prefix + _NATIVE_MODULE
             if _compile_modules(Path(self.root), folder / "extensions"):
                 files[str(folder / "extensions")] = prefix + _EXTENSIONS
                 python = f"cp{sysconfig.get_config_var('py_version_nodot')}"
                 build_data.update(pure_python=False, tag=f"{python}-{python}-{_platform_tag()}")
-
-    def _compile(self, module: Path) -> bool:
-        """Compiles the C module for all versions of Python; false without a compiler or headers."""
-        partial = module.with_suffix(f".{os.getpid()}")
-        command = [*shlex.split(os.environ.get("CC", "cc")), "-std=c23", "-O3", "-shared", "-fPIC"]
-        command.append("-ffp-contract=off")  # on Arm, fused operations would round unlike Python's
-        if sys.platform == "darwin":
-            command += ["-undefined", "dynamic_lookup", f"-mmacosx-version-min={_OLDEST_MACOS}"]
-        command += [f"-I{sysconfig.get_paths()['include']}", "-o", str(partial)]
-        try:
-            subprocess.run([*command, Path(self.root, _NATIVE_SOURCE), "-lm"], check=True)
-        except OSError, subprocess.CalledProcessError:
-            module.unlink(missing_ok=True)  # an earlier build may not match the source
-            self.app.display_warning("Nothing was compiled, so predictions will take longer.")
-            return False
-        partial.replace(module)  # another process may have the old one open
-        return True
 
 
 def _compile_modules(root: Path, folder: Path) -> bool:
@@ -91,7 +69,7 @@ def _compile_modules(root: Path, folder: Path) -> bool:
         )
     if sys.platform == "darwin":
         os.environ.setdefault("MACOSX_DEPLOYMENT_TARGET", _OLDEST_MACOS)
-    runpy.run_path(str(_ROOT / "configs/compile_modules.py"))["compile_modules"](root, folder)
+    runpy.run_path(str(_ROOT / "features/compiled/build.py"))["compile_modules"](root, folder)
     return True
 
 

@@ -1,3 +1,4 @@
+# compiled with mypyc
 """Merges tail cells without reading their events again.
 
 A cell stores, for each hop, the aggregate of that hop and all later ones. Merging is associative
@@ -7,115 +8,104 @@ events.
 
 from __future__ import annotations
 
-import struct
-from collections.abc import Sequence
-from itertools import accumulate
+from typing import TYPE_CHECKING, Final, final
+
+from mypy_extensions import i64
 
 from tondo.features.algebra.bytes import BinaryWriter
-from tondo.features.algebra.compiled import Slots
-from tondo.features.algebra.kinds import Partial
-from tondo.features.algebra.native_layout import native_layout
-from tondo.features.algebra.segments import list_twice, prefix_entry, suffix_entry
-from tondo.features.algebra.state import (
-    FORMAT,
-    NEVER,
-    EntityState,
-    OpenCell,
-    pack_hops,
-    read_partials,
-)
-from tondo.features.compiled import native
-from tondo.features.values.windows import floor_to_hop
+from tondo.features.algebra.cells import FORMAT, CellWriter, HopTable, OpenCell, write_hops
+from tondo.features.algebra.state import EntityState
+from tondo.features.algebra.storage import Group, Storage
+
+if TYPE_CHECKING:
+    from tondo.features.algebra.compiled import Slots
 
 
+@final
 class CellMerger:
     """Merges a view's tail cells for queries at or after ``cut`` (UTC µs)."""
 
     def __init__(self, slots: Slots, cut: int) -> None:
-        self._slots = slots
-        self._cut = cut
-        self._window_starts = [
-            None if group.hop is None else group.oldest_hop(cut) for group in slots.groups
-        ]
-        self._layout = native_layout(slots)
-        starts = (max(NEVER, start or 0) for start in self._window_starts)
-        self._packed_starts = struct.pack(f"<{len(slots.groups)}q", *starts)
+        self._slots: Final = slots
+        self._storage: Final[Storage] = slots.storage
+        self._cut: Final = cut
 
     def merge(self, old_cell: bytes, new_cell: bytes) -> bytes:
         """Returns a cell with the events of both. ``new_cell`` must be settled at the cut."""
-        return self._merge_in_c(old_cell, new_cell) or self._merge_in_python(old_cell, new_cell)
+        storage = self._storage
+        old, new = OpenCell(storage, old_cell), OpenCell(storage, new_cell)
+        cell = self._merge(old, new, new)
+        if not old.waiting:
+            return cell
+        state = EntityState(self._slots)  # some of these future events may be due by now
+        state.waiting = old.waiting + (new.waiting or [])
+        state.settle(self._cut)
+        due = OpenCell(storage, state.pack())
+        return self._merge(due, OpenCell(storage, cell), due)
 
-    def _merge_in_c(self, old_cell: bytes, new_cell: bytes) -> bytes | None:
-        """Returns None for unusual cells, such as those with NaN or with future events."""
-        if self._layout is None:
-            return None
-        cell: bytes | None = native.merge_cells(
-            self._layout, self._packed_starts, old_cell, new_cell
-        )
-        return cell
+    def _merge(self, old: OpenCell, new: OpenCell, with_future: OpenCell) -> bytes:
+        cell = CellWriter(FORMAT, self._storage)
+        for group in self._storage.groups:
+            cell.start_block()
+            if not group.hop:
+                self._merge_unwindowed(group, old, new, cell.out)
+                continue
+            a = old.hops(group)
+            first = a.index_from(group.oldest_hop(self._cut))
+            if first == a.count:
+                cell.out.written(new.block(group.number))
+            else:
+                _merge_tables(group, a, first, new.hops(group), cell.out)
+        cell.start_block()
+        cell.out.written(with_future.block(len(self._storage.groups)))
+        return cell.out.done()
 
-    def _merge_in_python(self, old_cell: bytes, new_cell: bytes) -> bytes:
-        old, new = OpenCell(self._slots, old_cell), OpenCell(self._slots, new_cell)
-        cells = [old, new]
-        if old.waiting:  # some of these future-dated events may be due by now
-            state = EntityState(self._slots)
-            state.waiting = [*old.waiting, *new.waiting]
-            state.settle(self._cut)
-            cells.append(OpenCell(self._slots, state.pack()))
-        blocks = [
-            self._merge_unwindowed(cells, index)
-            if start is None
-            else self._merge_hops(cells, index, start)
-            for index, start in enumerate(self._window_starts)
-        ]
-        header = self._slots.header
-        offsets = list(accumulate(map(len, blocks), initial=header.size))
-        blocks.append(cells[-1].block(len(blocks)))
-        return header.pack(FORMAT, len(blocks), *offsets) + b"".join(blocks)
+    def _merge_unwindowed(
+        self, group: Group, old: OpenCell, new: OpenCell, out: BinaryWriter
+    ) -> None:
+        a, b = old.unwindowed(group), new.unwindowed(group)
+        if a is None or b is None:
+            out.written((new if a is None else old).block(group.number))
+            return
+        for index in group.members:
+            slot = self._storage.slots[index]
+            out.time(max(old.newest_time(slot), new.newest_time(slot)))
+        for algebra in group.algebras:
+            algebra.merge_encoded(a, b, out)
 
-    def _merge_unwindowed(self, cells: Sequence[OpenCell], index: int) -> bytes:
-        tiles = [tile for cell in cells if (tile := cell.unwindowed_partials(index))]
-        if not tiles:
-            return b""
-        out = BinaryWriter()
-        for newest_times in zip(*(times for _, times in tiles), strict=True):
-            out.time(max(newest_times))
-        return out.done() + self._encode_merged(index, [partials for partials, _ in tiles])
 
-    def _merge_hops(self, cells: Sequence[OpenCell], index: int, start: int) -> bytes:
-        old, new, *others = cells
-        hops = {hop for cell in (old, *others) for hop in cell.hops(index) if hop >= start}
-        if not hops:
-            return new.block(index)
-        all_hops, suffixes = sorted(hops.union(new.hops(index))), []
-        if self._slots.groups[index].segment:
-            return self._merge_segments(cells, index, all_hops)
-        for hop in all_hops:
-            partials = [part for cell in cells if (part := cell.partials_since(index, hop))]
-            suffixes.append(self._encode_merged(index, partials))
-        return pack_hops(all_hops, suffixes)
+def _merge_tables(group: Group, a: HopTable, i: i64, b: HopTable, out: BinaryWriter) -> None:
+    """Writes the hops of ``a`` from the index ``i`` on, merged with all of ``b``."""
+    hops, entries, scratch = list[int](), list[bytes](), BinaryWriter()
+    j: i64 = 0
+    step: i64 = 2 if group.segment else 1
+    while i < a.count or j < b.count:
+        is_in_a = j >= b.count or (i < a.count and a.hop(i) <= b.hop(j))
+        is_in_b = i >= a.count or (j < b.count and b.hop(j) <= a.hop(i))
+        hop = int(a.hop(i) if is_in_a else b.hop(j))
+        if group.segment:
+            start = hop // group.segment * group.segment
+            x, y = a.prefix_index(start, hop + 1), b.prefix_index(start, hop + 1)
+            hops.append(hop)
+            entries.append(_merge_entries(group, a, x, b, y, scratch))
+            end = start + group.segment
+            x, y = a.suffix_index(hop, end), b.suffix_index(hop, end)
+        else:
+            x, y = i if i < a.count else -1, j if j < b.count else -1
+        hops.append(hop)
+        entries.append(_merge_entries(group, a, x, b, y, scratch))
+        i += step if is_in_a else 0
+        j += step if is_in_b else 0
+    write_hops(hops, entries, out)
 
-    def _merge_segments(self, cells: Sequence[OpenCell], index: int, hops: Sequence[int]) -> bytes:
-        group, merged_entries = self._slots.groups[index], []
-        tables = [(cell.hops(index), cell.entries(index)) for cell in cells]
-        for hop in hops:
-            segment_start = floor_to_hop(hop, group.segment)
-            for find, start, end in (
-                (prefix_entry, segment_start, hop + 1),
-                (suffix_entry, hop, segment_start + group.segment),
-            ):
-                parts = [entries[i] for table, entries in tables for i in find(table, start, end)]
-                if len(parts) > 1:
-                    parts = [self._encode_merged(index, [read_partials(group, p) for p in parts])]
-                merged_entries += parts
-        return pack_hops(list_twice(hops), merged_entries)
 
-    def _encode_merged(self, index: int, partials_by_cell: Sequence[Sequence[Partial]]) -> bytes:
-        group, encoders = self._slots.groups[index], self._slots.encoders
-        merged, *others = partials_by_cell
-        for partials in others:
-            operands = zip(group.algebras, merged, partials, strict=True)
-            merged = [algebra.merge(left, right) for algebra, left, right in operands]
-        return b"".join(
-            [encoders[slot](part) for slot, part in zip(group.members, merged, strict=True)]
-        )
+def _merge_entries(
+    group: Group, a: HopTable, i: i64, b: HopTable, j: i64, scratch: BinaryWriter
+) -> bytes:
+    """Merges an entry of each table. An index of −1 stands for none."""
+    if i < 0 or j < 0:
+        return b.entry(j) if i < 0 else a.entry(i)
+    left, right = a.reader(i), b.reader(j)
+    for algebra in group.algebras:
+        algebra.merge_encoded(left, right, scratch)
+    return scratch.done()

@@ -1,3 +1,4 @@
+# compiled with mypyc
 """Collection aggregations: distinct count, histogram, quantiles and group-by.
 
 Each collection has a size limit. A partial that exceeds it is permanently marked as overflowed,
@@ -7,13 +8,11 @@ regardless of event order.
 from __future__ import annotations
 
 import math
-from typing import Any
+from typing import Any, Final, final
 
-import numpy as np
-
+from tondo.features.algebra.base import Algebra, EventOrder, Partial, is_nan
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
-from tondo.features.algebra.exact import Floats
-from tondo.features.algebra.kinds import Algebra, EventOrder, Partial, is_nan
+from tondo.features.algebra.kinds import Count
 from tondo.features.errors import ValueStateError
 from tondo.features.language.aggregations import (
     MAX_DISTINCT_VALUES,
@@ -21,24 +20,21 @@ from tondo.features.language.aggregations import (
     MAX_HISTOGRAM_ENTRIES,
 )
 
-OVERFLOW = "over"
-_BUCKETS_PER_OCTAVE = 64
+OVERFLOW: Final = "over"
+BUCKETS_PER_OCTAVE: Final = 64
 """Buckets per power of two; the middle of a bucket is within 1/128 of each of its values."""
-_ZERO_BUCKET = 0
-_BUCKET_BIAS = 1_100 * _BUCKETS_PER_OCTAVE
+_ZERO_BUCKET: Final = 0
+_BUCKET_BIAS: Final = 1_100 * BUCKETS_PER_OCTAVE
 """The bias that keeps the bucket indexes of positive values above zero."""
-_INFINITY_BUCKET = _BUCKET_BIAS + 1_100 * _BUCKETS_PER_OCTAVE
-_NAN_BUCKET = -_INFINITY_BUCKET - 1
+_INFINITY_BUCKET: Final = _BUCKET_BIAS + 1_100 * BUCKETS_PER_OCTAVE
+_NAN_BUCKET: Final = -_INFINITY_BUCKET - 1
 
 
 class BoundedMap(Algebra):
     """Base class for aggregations that store one partial per key, up to a size limit."""
 
-    _bound: int
-    _entry_label: str
-
-    def __init__(self, inner: Algebra) -> None:
-        self._inner = inner
+    def __init__(self, inner: Algebra, bound: int, entry_label: str) -> None:
+        self.inner, self._bound, self._entry_label = inner, bound, entry_label
 
     def empty(self) -> Partial:
         return {}
@@ -51,24 +47,20 @@ class BoundedMap(Algebra):
         if partial == OVERFLOW:
             return OVERFLOW
         current_partial = partial.get(entry)
-        entry_partial = self._inner.empty() if current_partial is None else current_partial
+        entry_partial = self.inner.empty() if current_partial is None else current_partial
         entry_partial = (
-            entry_partial if value is None else self._inner.add(entry_partial, value, order)
+            entry_partial if value is None else self.inner.add(entry_partial, value, order)
         )
         return self._enforce_limit({**partial, entry: entry_partial})
 
     def merge(self, a: Partial, b: Partial) -> Partial:
-        if OVERFLOW in (a, b):
+        if a == OVERFLOW or b == OVERFLOW:
             return OVERFLOW
-        merged_entries = dict(a)
-        for entry, entry_partial in b.items():
-            current_partial = merged_entries.get(entry)
-            merged_entries[entry] = (
-                entry_partial
-                if current_partial is None
-                else self._inner.merge(current_partial, entry_partial)
-            )
-        return self._enforce_limit(merged_entries)
+        merged = self.entries(a).copy()
+        for entry, partial in self.entries(b).items():
+            current = merged.get(entry)
+            merged[entry] = partial if current is None else self.inner.merge(current, partial)
+        return self._enforce_limit(merged)
 
     def entries(self, partial: Partial) -> dict[Any, Any]:
         """Returns the entries. Raises ValueStateError if the size limit was exceeded."""
@@ -76,55 +68,52 @@ class BoundedMap(Algebra):
             raise ValueStateError(f"more than {self._bound:,} {self._entry_label}")
         return partial
 
-    def sorted_entries(self, partial: Partial) -> dict[Any, Any]:
-        """Returns the ``entries`` in ascending order."""
-        entries = self.entries(partial)
-        keys = sorted(entries, key=entry_sort_key if None in entries else None)
-        return {entry: entries[entry] for entry in keys}
-
     def write(self, partial: Partial, out: BinaryWriter) -> None:
         """Writes the sorted entries with their partials, or −1 if the limit was exceeded."""
-        if partial == OVERFLOW:
+        if not isinstance(partial, dict):
             out.integer(-1)
             return
-        entries = self.sorted_entries(partial) if len(partial) > 1 else partial
-        out.integer(len(entries))
-        for entry, entry_partial in entries.items():
+        out.integer(len(partial))
+        for entry in sorted_keys(partial):
             out.value(entry)
-            self._inner.write(entry_partial, out)
+            self.inner.write(partial[entry], out)
 
     def read(self, data: BinaryReader) -> Partial:
-        size = data.integer()
-        if size < 0:
-            return OVERFLOW
-        return {data.value(): self._inner.read(data) for _ in range(size)}
+        size, entries = data.integer(), dict[Any, Any]()
+        for _ in range(size):
+            entry = data.value()
+            entries[entry] = self.inner.read(data)
+        return OVERFLOW if size < 0 else entries
 
     def _enforce_limit(self, entries: dict[Any, Any]) -> Partial:
         return OVERFLOW if len(entries) > self._bound else entries
 
 
+@final
 class Distinct(BoundedMap):
     """The number of distinct values; NaN counts as one value."""
 
-    _bound, _entry_label = MAX_DISTINCT_VALUES, "distinct values"
+    def __init__(self) -> None:
+        super().__init__(Count(), MAX_DISTINCT_VALUES, "distinct values")
 
     def finish(self, partial: Partial) -> int:
         return len(self.entries(partial))
 
 
+@final
 class ValueHistogram(BoundedMap):
     """Counts the occurrences of each value; NaN counts as one value."""
 
-    _bound, _entry_label = MAX_HISTOGRAM_ENTRIES, "values in a histogram"
+    def __init__(self) -> None:
+        super().__init__(Count(), MAX_HISTOGRAM_ENTRIES, "values in a histogram")
 
     def finish(self, partial: Partial) -> dict[str, int]:
         """Returns the counts, sorted by string key. Raises ValueStateError on overflow."""
-        counts = {
-            format_map_key(value): count for value, count in self.sorted_entries(partial).items()
-        }
-        return dict(sorted(counts.items()))
+        counts = {format_map_key(value): count for value, count in self.entries(partial).items()}
+        return {key: counts[key] for key in sorted(counts)}
 
 
+@final
 class Quantiles(Algebra):
     """Approximates quantiles with 64 histogram buckets per power of two, like HdrHistogram.
 
@@ -139,8 +128,8 @@ class Quantiles(Algebra):
     def empty(self) -> Partial:
         return {}
 
-    def add(self, partial: Partial, value: float, order: EventOrder) -> Partial:
-        bucket = bucket_index(value)
+    def add(self, partial: Partial, value: Any, order: EventOrder) -> Partial:
+        bucket = bucket_index(float(value))
         return {**partial, bucket: partial.get(bucket, 0) + 1}
 
     def merge(self, a: Partial, b: Partial) -> Partial:
@@ -164,27 +153,33 @@ class Quantiles(Algebra):
             out.integer(count)
 
     def read(self, data: BinaryReader) -> Partial:
-        return {data.integer(): data.integer() for _ in range(data.integer())}
+        counts: dict[int, int] = {}
+        for _ in range(data.count()):
+            bucket = data.integer()
+            counts[bucket] = data.integer()
+        return counts
 
 
+@final
 class Grouped(BoundedMap):
     """Applies an inner aggregation per group. Inputs are (group, value or None) pairs."""
 
-    _bound, _entry_label = MAX_GROUPS, "groups"
-
     def __init__(self, inner: Algebra, is_count: bool) -> None:
-        super().__init__(inner)
-        self.inner = inner
+        super().__init__(inner, MAX_GROUPS, "groups")
         self._is_count = is_count
 
-    def add(self, partial: Partial, value: tuple[Any, Any], order: EventOrder) -> Partial:
-        return self._with_entry(partial, *value, order)
+    def add(self, partial: Partial, value: Any, order: EventOrder) -> Partial:
+        return self._with_entry(partial, value[0], value[1], order)
+
+    def for_reading(self) -> Algebra:
+        inner = self.inner.for_reading()
+        return self if inner is self.inner else Grouped(inner, self._is_count)
 
     def finish(self, partial: Partial) -> dict[str, Any] | None:
         """Returns the non-null results by group. An empty result is None, or {} for counts."""
         entries = self.entries(partial)
         results = {
-            format_map_key(group): self._inner.finish(entry_partial)
+            format_map_key(group): self.inner.finish(entry_partial)
             for group, entry_partial in entries.items()
         }
         non_null_results = {
@@ -198,9 +193,11 @@ def nan_to_none(value: Any) -> Any:
     return None if is_nan(value) else value
 
 
-def entry_sort_key(entry: Any) -> tuple[bool, Any]:
-    """Returns a sort key that orders NaN before all other values."""
-    return (False, 0) if entry is None else (True, entry)
+def sorted_keys(entries: dict[Any, Any]) -> list[Any]:
+    """Returns the keys in ascending order. None, which stands for NaN, comes first."""
+    keys = [key for key in entries if key is not None]
+    keys.sort()
+    return keys if len(keys) == len(entries) else [None, *keys]
 
 
 def format_map_key(value: Any) -> str:
@@ -214,7 +211,6 @@ def format_map_key(value: Any) -> str:
 
 def bucket_index(value: float) -> int:
     """Returns a value's bucket index. Indexes preserve value order, with NaN first."""
-    value = float(value)
     if value != value:
         return _NAN_BUCKET
     if value == 0:
@@ -224,8 +220,8 @@ def bucket_index(value: float) -> int:
     fraction, exponent = math.frexp(abs(value))
     bucket = (
         _BUCKET_BIAS
-        + exponent * _BUCKETS_PER_OCTAVE
-        + int((fraction - 0.5) * 2 * _BUCKETS_PER_OCTAVE)
+        + exponent * BUCKETS_PER_OCTAVE
+        + int((fraction - 0.5) * 2 * BUCKETS_PER_OCTAVE)
     )
     return bucket if value > 0 else -bucket
 
@@ -238,17 +234,9 @@ def bucket_midpoint(bucket: int) -> float:
         return 0.0
     if abs(bucket) == _INFINITY_BUCKET:
         return math.copysign(math.inf, bucket)
-    exponent, sub_bucket = divmod(abs(bucket) - _BUCKET_BIAS, _BUCKETS_PER_OCTAVE)
-    midpoint = 0.5 + (sub_bucket + 0.5) / (2 * _BUCKETS_PER_OCTAVE)
+    exponent, sub_bucket = divmod(abs(bucket) - _BUCKET_BIAS, BUCKETS_PER_OCTAVE)
+    midpoint = 0.5 + (sub_bucket + 0.5) / (2 * BUCKETS_PER_OCTAVE)
     return math.copysign(_ldexp_or_inf(midpoint, exponent), bucket)
-
-
-def bucket_midpoints(values: Floats) -> Floats:
-    """The column-wise ``bucket_midpoint(bucket_index(value))``."""
-    fractions, exponents = np.frexp(np.abs(values))
-    steps = 2 * _BUCKETS_PER_OCTAVE
-    midpoints = np.ldexp((np.floor(fractions * steps) + 0.5) / steps, exponents)
-    return np.where(values == 0, 0.0, np.where(values < 0, -midpoints, midpoints))
 
 
 def _ldexp_or_inf(fraction: float, exponent: int) -> float:

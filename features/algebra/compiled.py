@@ -2,27 +2,22 @@
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
 
-from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
+from tondo.features.algebra.base import FAILED, Algebra
 from tondo.features.algebra.collections import Grouped
 from tondo.features.algebra.decay import Decayed
-from tondo.features.algebra.encoders import Encoder, get_encoder
-from tondo.features.algebra.exact import ScaledInt
 from tondo.features.algebra.factories import create_algebra
-from tondo.features.algebra.kinds import Algebra, EventOrder, Partial
 from tondo.features.algebra.lists import pack_lists, to_sortable_array
-from tondo.features.algebra.newest_events import FAILED as FAILED
 from tondo.features.algebra.newest_events import NULL_EVENT, NewestEvents
 from tondo.features.algebra.pairs import pack_columns
-from tondo.features.errors import ValueStateError
+from tondo.features.algebra.storage import Group, Slot, Storage
+from tondo.features.algebra.wrappers import Fallible, Reversible
 from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregation_types import value_dtype
 from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
@@ -32,7 +27,7 @@ from tondo.features.language.expressions import Expr
 from tondo.features.language.python_calls import calls_python
 from tondo.features.language.types import annotate_types, can_fail
 from tondo.features.values.dtypes import DType, as_list, is_list
-from tondo.features.values.windows import resolve_hop, window_start
+from tondo.features.values.windows import resolve_hop
 
 _MAX_SMALL_K = 8
 
@@ -83,7 +78,7 @@ class CompiledAggregation:
 
     @property
     def segment(self) -> int:
-        """The length (µs) of a shifted window's segments (see ``segments``), otherwise 0."""
+        """The length (µs) of a shifted window's segments (see ``cells``), otherwise 0."""
         if self.spec.ending is None or self.window is None or self.hop is None:
             return 0
         return self.window // self.hop * self.hop
@@ -188,11 +183,11 @@ def compile_aggregation(
         if spec.group is None
         else Grouped(base_algebra, spec.kind in COUNT_AGGREGATIONS)
     )
-    algebra = algebra if before_image is None else _ReversibleAlgebra(algebra)
+    algebra = algebra if before_image is None else Reversible(algebra)
     if spec.event_count is not None:
         algebra = NewestEvents(algebra, spec.event_count)
     elif is_fallible:
-        algebra = _FallibleAlgebra(algebra)
+        algebra = Fallible(algebra)
     return CompiledAggregation(
         name=name,
         spec=spec,
@@ -280,89 +275,6 @@ def _to_records(*fields: pa.Array) -> pa.Array:
     return pa.StructArray.from_arrays(fields, [*map(str, range(len(fields)))])
 
 
-class _ReversibleAlgebra:
-    """Adds support for retractions to an additive algebra. Inputs are (value, sign) pairs.
-
-    An event and its retraction may be in different partials. They cancel out when the partials are
-    merged.
-    """
-
-    def __init__(self, inner: Algebra) -> None:
-        self._add = inner.add
-        self.empty, self.merge, self._finish = inner.empty, inner.merge, inner.finish
-        self.write, self.read = inner.write, inner.read
-
-    def finish(self, partial: Partial) -> Any:
-        if (partial if isinstance(partial, int) else partial[0]) < 0:
-            raise ValueStateError("more rows were retracted than stored")
-        return self._finish(partial)
-
-    def add(self, partial: Partial, value: tuple[Any, int], order: EventOrder) -> Partial:
-        if value[1] > 0:
-            return self._add(partial, value[0], order)
-        return self.merge(partial, negate(self._add(self.empty(), value[0], order)))
-
-
-class _FallibleAlgebra(Algebra):
-    """Wraps an algebra to count failed values. Any failure turns the result into an error."""
-
-    def __init__(self, inner: Algebra) -> None:
-        self._inner = inner
-
-    def empty(self) -> Partial:
-        return 0, self._inner.empty()
-
-    def add(self, partial: Partial, value: Any, order: EventOrder) -> Partial:
-        failure_count, inner_partial = partial
-        if value is FAILED:
-            return failure_count + 1, inner_partial
-        return failure_count, self._inner.add(inner_partial, value, order)
-
-    def merge(self, a: Partial, b: Partial) -> Partial:
-        return a[0] + b[0], self._inner.merge(a[1], b[1])
-
-    def finish(self, partial: Partial) -> Any:
-        if partial[0]:
-            raise ValueStateError(f"{partial[0]} values could not be computed")
-        return self._inner.finish(partial[1])
-
-    def write(self, partial: Partial, out: BinaryWriter) -> None:
-        out.integer(partial[0])
-        self._inner.write(partial[1], out)
-
-    def read(self, data: BinaryReader) -> Partial:
-        return data.integer(), self._inner.read(data)
-
-
-def negate(partial: Partial) -> Partial:
-    """Returns the inverse of a partial, which cancels it when the two are merged."""
-    if isinstance(partial, ScaledInt):
-        return ScaledInt(-partial.mantissa, partial.exponent)
-    if isinstance(partial, tuple):
-        parts = (negate(part) for part in partial)
-        return type(partial)(*parts) if hasattr(partial, "_fields") else tuple(parts)
-    return -partial
-
-
-@dataclass(frozen=True, slots=True)
-class AggregationGroup:
-    """Aggregations that are stored and read together; ``members`` are their indexes.
-
-    They have no time window, or share a hop and start ``window`` µs before the query time.
-    ``segment`` is 0 unless the window is shifted.
-    """
-
-    window: int | None
-    hop: int | None
-    members: tuple[int, ...]
-    algebras: tuple[Algebra, ...]
-    segment: int = 0
-
-    def oldest_hop[Time: (int, npt.NDArray[np.int64])](self, query_time: Time) -> Time:
-        """Returns the start of the oldest hop that a windowed group keeps at a time (µs)."""
-        return window_start(query_time, self.window or 0, self.segment or self.hop or 1)
-
-
 class Slots(tuple[CompiledAggregation, ...]):
     """A view's compiled aggregations, in order, and their storage groups.
 
@@ -370,31 +282,22 @@ class Slots(tuple[CompiledAggregation, ...]):
     large aggregation gets a dedicated group.
     """
 
-    groups: tuple[AggregationGroup, ...]
-    places: tuple[tuple[int, int], ...]
-    """The (group index, index within the group) of each aggregation."""
+    storage: Storage
     owners: tuple[int, ...]
     """The aggregation that stores each one's partials, usually itself. Only owners have tiles."""
     index_by_name: dict[str, int]
-    encoders: tuple[Encoder, ...]
-    header: struct.Struct
-    """The header of a packed cell: its format, the number of blocks, and their offsets."""
 
     def __new__(cls, slots: Iterable[CompiledAggregation]) -> Slots:
         """Creates the ordered collection and assigns each aggregation to a storage group."""
         instance = super().__new__(cls, slots)
         instance.index_by_name = {slot.name: index for index, slot in enumerate(instance)}
         instance.owners = _find_owners(instance)
-        instance.groups = _group_aggregations(instance)
-        locations = {
-            index: (group_index, member_index)
-            for group_index, group in enumerate(instance.groups)
-            for member_index, index in enumerate(group.members)
-        }
-        instance.header = struct.Struct(f"<BH{len(instance.groups) + 1}I")
-        instance.places = tuple(locations[owner] for owner in instance.owners)
-        instance.encoders = tuple(get_encoder(slot.algebra) for slot in instance)
+        instance.storage = _plan_storage(instance)
         return instance
+
+    def stored(self, name: str) -> Slot:
+        """Returns where an aggregation is stored."""
+        return self.storage.slots[self.index_by_name[name]]
 
 
 def _find_owners(slots: Slots) -> tuple[int, ...]:
@@ -415,19 +318,30 @@ def _sharing_key(spec: Aggregation, index: int) -> Aggregation | int:
     return index if spec.position is None else spec
 
 
-def _group_aggregations(slots: Slots) -> tuple[AggregationGroup, ...]:
-    groups: dict[Any, list[int]] = {}
+def _plan_storage(slots: Slots) -> Storage:
+    members: dict[tuple[int, int, int, int], list[int]] = {}
     for index, slot in enumerate(slots):
         if slots.owners[index] == index:
             separate_key = index if slot.spec.event_count or _may_be_large(slot) else -1
-            key = slot.spec.lookback, slot.hop, slot.segment, separate_key
-            groups.setdefault(key, []).append(index)
-    return tuple(
-        AggregationGroup(
-            window, hop, tuple(members), tuple(slots[index].algebra for index in members), segment
+            key = slot.spec.lookback or 0, slot.hop or 0, slot.segment, separate_key
+            members.setdefault(key, []).append(index)
+    groups = [
+        Group(number, *key[:3], indexes, [slots[index].algebra for index in indexes])
+        for number, (key, indexes) in enumerate(members.items())
+    ]
+    places = {index: (each, place) for each in groups for place, index in enumerate(each.members)}
+    stored = [
+        Slot(
+            index,
+            slot.algebra,
+            *places[slots.owners[index]],
+            lookback=slot.spec.lookback or 0,
+            ending=slot.spec.ending or 0,
+            counts_nulls=slot.spec.event_count is not None,
         )
-        for (window, hop, segment, _), members in groups.items()
-    )
+        for index, slot in enumerate(slots)
+    ]
+    return Storage(groups, stored)
 
 
 def _may_be_large(slot: CompiledAggregation) -> bool:

@@ -13,9 +13,9 @@ from __future__ import annotations
 import math
 from typing import Any
 
+from tondo.features.algebra.base import Algebra, EventOrder, Partial
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.exact import ScaledInt, add_scaled, rounded_ratio
-from tondo.features.algebra.kinds import Algebra, EventOrder, Partial
 from tondo.features.algebra.moments import ProductSums
 
 ERA_HALF_LIVES = 128
@@ -75,15 +75,15 @@ class Decayed(Algebra):
         for _, earlier in partial[1:]:
             non_finite_count += earlier[1]
             totals = [
-                add_scaled(total, ScaledInt(mantissa, exponent - ERA_HALF_LIVES))
+                add_scaled(total, (mantissa, exponent - ERA_HALF_LIVES))
                 for total, (mantissa, exponent) in zip(totals, earlier[2:], strict=True)
             ]
         if non_finite_count:
             return math.nan
         mantissa, exponent = totals[0]
         if self.is_mean:
-            return rounded_ratio(mantissa, totals[1].mantissa, exponent - totals[1].exponent) + 0.0
-        return ScaledInt(mantissa, exponent + era * ERA_HALF_LIVES)
+            return rounded_ratio(mantissa, totals[1][0], exponent - totals[1][1]) + 0.0
+        return mantissa, exponent + era * ERA_HALF_LIVES
 
     def decay(self, total: Any, query_time: int) -> Any:
         """Turns a result of ``finish``, or a map of them, into the sum at ``query_time`` (µs)."""
@@ -101,7 +101,7 @@ class Decayed(Algebra):
             self.sums.write(sums, out)
 
     def read(self, data: BinaryReader) -> Partial:
-        return tuple([(data.integer(), self.sums.read(data)) for _ in range(data.integer())])
+        return tuple([(data.integer(), self.sums.read(data)) for _ in range(data.count())])
 
 
 def _divide(total: ScaledInt | float, factor: float, exponent: int) -> float:

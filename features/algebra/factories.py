@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tondo.features.algebra import kinds
+from tondo.features.algebra.base import Algebra
 from tondo.features.algebra.collections import Distinct, Quantiles, ValueHistogram
 from tondo.features.algebra.decay import Decayed
 from tondo.features.algebra.hyperloglog import HyperLogLog
@@ -13,7 +14,7 @@ from tondo.features.language.aggregations import Aggregation
 from tondo.features.values.dtypes import DType, field_dtypes, is_list
 
 
-def create_algebra(spec: Aggregation, dtype: DType) -> kinds.Algebra:
+def create_algebra(spec: Aggregation, dtype: DType) -> Algebra:
     """Returns the algebra for inputs of type ``dtype``, without groups, windows or failures."""
     match kind := spec.kind:
         case "count":
@@ -33,9 +34,9 @@ def create_algebra(spec: Aggregation, dtype: DType) -> kinds.Algebra:
         case "top_k":
             return kinds.TopK(spec.k or 1)
         case "distinct":
-            return Distinct(kinds.Count())
+            return Distinct()
         case "histogram":
-            return ValueHistogram(kinds.Count())
+            return ValueHistogram()
         case "mode":
             return Mode()
         case "approx_distinct":

@@ -1,3 +1,4 @@
+# compiled with mypyc
 """Builds a partial from a list of events at once, for windows of events.
 
 Adding them one by one would create a partial for each, and copy a map every time.
@@ -11,10 +12,10 @@ from collections.abc import Sequence
 from operator import mul
 from typing import Any
 
-from tondo.features.algebra import kinds
+from tondo.features.algebra.base import Algebra, Partial
 from tondo.features.algebra.collections import Distinct, Grouped, ValueHistogram
 from tondo.features.algebra.exact import ALL_FINITE, normalize
-from tondo.features.algebra.kinds import Algebra, Partial
+from tondo.features.algebra.kinds import Count, FloatSum, IntSum, MinMax, TopK, Variance
 from tondo.features.algebra.moments import Moments
 from tondo.features.algebra.pairs import unpack_pair
 from tondo.features.algebra.ranking import Mode, Quantile
@@ -25,9 +26,9 @@ def fold_events(algebra: Algebra, events: Sequence[Any], values: list[Any]) -> P
 
     A window has too few events to exceed the limit of any map.
     """
-    if type(algebra) is Grouped:
+    if isinstance(algebra, Grouped):
         return _fold_groups(algebra, events, values)
-    if values and (partial := fold_values(algebra, values)) is not None:
+    if values and (partial := _fold_values(algebra, values)) is not None:
         return partial
     partial = algebra.empty()
     for event, value in zip(events, values, strict=True):
@@ -45,29 +46,30 @@ def _fold_groups(algebra: Grouped, events: Sequence[Any], pairs: list[Any]) -> P
     return {group: fold_events(algebra.inner, *members) for group, members in groups.items()}
 
 
-def fold_values(algebra: Algebra, values: list[Any]) -> Partial:
+def _fold_values(algebra: Algebra, values: list[Any]) -> Partial:
     """Returns the partial of one or more values, or None if they must be added one by one."""
     kind = type(algebra)
-    if kind is kinds.Count:
+    if kind is Count:
         return len(values)
-    if kind is kinds.IntSum:
+    if kind is IntSum:
         return len(values), sum(values)
     if isinstance(values[0], float) and not math.isfinite(sum(values)):
         return None
-    if kind is kinds.FloatSum:
+    if kind is FloatSum:
         integers, exponent = _to_integers(_compress_sum(values))
-        return len(values), normalize(sum(integers), exponent), ALL_FINITE
-    if kind is kinds.Variance:
+        mantissa, exponent = normalize(sum(integers), exponent)
+        return len(values), mantissa, exponent, ALL_FINITE
+    if kind is Variance:
         integers, exponent = _to_integers(values)
         squares = normalize(sum(map(mul, integers, integers)), 2 * exponent)
         return len(values), normalize(sum(integers), exponent), squares, ALL_FINITE
     if type(algebra) is Moments:
         return _fold_moments(algebra, values)
-    if kind is kinds.MinMax:
+    if kind is MinMax:
         return algebra.merge((min(values),), (max(values),))
-    if kind is kinds.TopK:
+    if kind is TopK:
         return algebra.merge((), tuple(values))
-    if type(algebra) is Quantile and algebra.is_exact:
+    if isinstance(algebra, Quantile) and algebra.is_exact:
         return dict(Counter(map(float, values)))
     return dict(Counter(values)) if kind in (Distinct, Mode, ValueHistogram) else None
 
@@ -75,13 +77,13 @@ def fold_values(algebra: Algebra, values: list[Any]) -> Partial:
 def _fold_moments(algebra: Moments, values: list[Any]) -> Partial:
     columns: list[Sequence[Any]] = [values]
     if len(algebra.dtypes) == 2:
-        columns = [*zip(*(unpack_pair(pair, algebra.dtypes) for pair in values), strict=True)]
+        columns = [*zip(*[unpack_pair(pair, algebra.dtypes) for pair in values], strict=True)]
     if not all(math.isfinite(sum(column)) for column in columns):
         return None
     integers, exponents = zip(*map(_to_integers, columns), strict=True)
     sums = []
     for product in algebra.products:
-        terms = integers[product[0]]
+        terms: Any = integers[product[0]]
         for index in product[1:]:
             terms = map(mul, terms, integers[index])
         sums.append(normalize(sum(terms), sum([exponents[index] for index in product])))

@@ -1,54 +1,31 @@
-"""The algebras of the basic aggregations: how to add to, merge and finish partial aggregates.
+# compiled with mypyc
+"""The algebras of the basic aggregations.
 
-Partials are never modified: ``add`` and ``merge`` return new ones. ``merge`` is associative and
-commutative, and ``add`` is consistent with it, so results do not depend on the order or
-partitioning of the values. Values are never null, and 0.0 is used for −0.0.
+The sums repeat ``merge_encoded``: with their exact types, the compiled code allocates no partials.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any, final
 
 from tondo.features.algebra import exact
+from tondo.features.algebra.base import Algebra, EventOrder, is_nan, value_sort_key
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.exact import ALL_FINITE, ZERO, NonFiniteCounts, ScaledInt
-from tondo.features.values.integers import check_int64
+from tondo.features.errors import ValueStateError
 
-EventOrder = tuple[int, int, Any]
-"""An event's sort key: (event time in µs, available time in µs, sequence number)."""
-Partial = Any
-
-
-class Algebra(Protocol):
-    """The operations that define a mergeable aggregation."""
-
-    def empty(self) -> Partial:
-        """Returns an empty partial."""
-        ...
-
-    def add(self, partial: Partial, value: Any, order: EventOrder) -> Partial:
-        """Returns a new partial that also includes ``value``."""
-        ...
-
-    def merge(self, a: Partial, b: Partial) -> Partial:
-        """Returns a new partial that combines ``a`` and ``b``."""
-        ...
-
-    def finish(self, partial: Partial) -> Any:
-        """Returns the final value. Raises ValueStateError if it cannot be computed."""
-        ...
-
-    def write(self, partial: Partial, out: BinaryWriter) -> None:
-        """Writes a partial in its canonical binary form."""
-        ...
-
-    def read(self, data: BinaryReader) -> Partial:
-        """Decodes a partial aggregate from its binary form."""
-        ...
+IntTotal = tuple[int, int]
+"""A count and a sum."""
+FloatTotal = tuple[int, int, int, NonFiniteCounts]
+"""A count, the mantissa and the exponent of the finite values' sum, and the other values."""
+Squares = tuple[int, ScaledInt, ScaledInt, NonFiniteCounts]
+"""A count, the sum of the finite values and of their squares, and the other values."""
+Items = tuple[Any, ...]
 
 
+@final
 class Count(Algebra):
     """An aggregation that counts values."""
 
@@ -61,6 +38,9 @@ class Count(Algebra):
     def merge(self, a: int, b: int) -> int:
         return a + b
 
+    def negate(self, partial: int) -> int:
+        return -partial
+
     def finish(self, partial: int) -> int:
         return partial
 
@@ -70,155 +50,168 @@ class Count(Algebra):
     def read(self, data: BinaryReader) -> int:
         return data.integer()
 
+    def merge_encoded(self, a: BinaryReader, b: BinaryReader, out: BinaryWriter) -> None:
+        self.write(self.merge(self.read(a), self.read(b)), out)
 
+
+@final
 class IntSum(Algebra):
-    """The exact sum or mean of integers, as (count, sum); booleans count as 1 and 0."""
+    """The exact sum or mean of integers; booleans count as 1 and 0."""
 
     def __init__(self, kind: str) -> None:
         self._is_mean = kind == "mean"
 
-    def empty(self) -> tuple[int, int]:
+    def empty(self) -> IntTotal:
         return 0, 0
 
-    def add(self, partial: tuple[int, int], value: int, order: EventOrder) -> tuple[int, int]:
-        return partial[0] + 1, partial[1] + int(value)
+    def add(self, partial: IntTotal, value: Any, order: EventOrder) -> IntTotal:
+        return self.merge(partial, (1, int(value)))
 
-    def merge(self, a: tuple[int, int], b: tuple[int, int]) -> tuple[int, int]:
+    def merge(self, a: IntTotal, b: IntTotal) -> IntTotal:
         return a[0] + b[0], a[1] + b[1]
 
-    def finish(self, partial: tuple[int, int]) -> int | float | None:
+    def negate(self, partial: IntTotal) -> IntTotal:
+        return -partial[0], -partial[1]
+
+    def finish(self, partial: IntTotal) -> Any:
         """Returns the sum or mean. Raises ValueStateError if the sum overflows int64."""
         count, total = partial
         if count == 0:
             return None
-        return exact.rounded_ratio(total, count) if self._is_mean else check_int64(total)
+        if self._is_mean:
+            return exact.rounded_ratio(total, count)
+        if (total if total >= 0 else ~total).bit_length() > 63:
+            raise ValueStateError("integer overflow")
+        return total
 
-    def write(self, partial: tuple[int, int], out: BinaryWriter) -> None:
-        out.integers(*partial)
+    def write(self, partial: IntTotal, out: BinaryWriter) -> None:
+        out.integer(partial[0])
+        out.integer(partial[1])
 
-    def read(self, data: BinaryReader) -> tuple[int, int]:
-        count, total = data.integers(2)
-        return count, total
+    def read(self, data: BinaryReader) -> IntTotal:
+        return data.integer(), data.integer()
+
+    def merge_encoded(self, a: BinaryReader, b: BinaryReader, out: BinaryWriter) -> None:
+        self.write(self.merge(self.read(a), self.read(b)), out)
 
 
+@final
 class FloatSum(Algebra):
-    """The sum or mean of floats. Partials are (count, exact finite sum, non-finite counts)."""
+    """The correctly rounded sum or mean of floats."""
 
     def __init__(self, kind: str) -> None:
         self._is_mean = kind == "mean"
 
-    def empty(self) -> tuple[int, ScaledInt, NonFiniteCounts]:
-        return 0, ZERO, ALL_FINITE
+    def empty(self) -> FloatTotal:
+        return 0, 0, 0, ALL_FINITE
 
-    def add(self, partial: Partial, value: float, order: EventOrder) -> Partial:
-        count, total, non_finite = partial
-        if math.isfinite(value):
-            return count + 1, exact.add_scaled(total, to_scaled_int(value)), non_finite
-        return count + 1, total, count_non_finite(non_finite, value)
+    def add(self, partial: FloatTotal, value: Any, order: EventOrder) -> FloatTotal:
+        if not math.isfinite(value):
+            return self.merge(partial, (1, 0, 0, exact.count_non_finite(value)))
+        mantissa, exponent = exact.to_scaled_int(value)
+        return self.merge(partial, (1, mantissa, exponent, ALL_FINITE))
 
-    def merge(self, a: Partial, b: Partial) -> Partial:
-        return a[0] + b[0], exact.add_scaled(a[1], b[1]), merge_non_finite(a[2], b[2])
+    def merge(self, a: FloatTotal, b: FloatTotal) -> FloatTotal:
+        mantissa, exponent = exact.add_scaled((a[1], a[2]), (b[1], b[2]))
+        return a[0] + b[0], mantissa, exponent, exact.add_non_finite(a[3], b[3])
 
-    def finish(self, partial: Partial) -> float | None:
-        """Returns the correctly rounded sum or mean, or None if there are no values."""
-        count, total, non_finite = partial
+    def negate(self, partial: FloatTotal) -> FloatTotal:
+        return -partial[0], -partial[1], partial[2], tuple([-count for count in partial[3]])
+
+    def finish(self, partial: FloatTotal) -> Any:
+        count, mantissa, exponent, non_finite = partial
         if count == 0:
             return None
-        non_finite_total = exact.non_finite_sum(non_finite)
-        if non_finite_total is not None:
-            return non_finite_total
-        return exact.rounded_ratio(total.mantissa, count if self._is_mean else 1, total.exponent)
+        if len(non_finite):
+            return exact.non_finite_sum(non_finite)
+        return exact.rounded_ratio(mantissa, count if self._is_mean else 1, exponent)
 
-    def write(self, partial: Partial, out: BinaryWriter) -> None:
-        count, total, non_finite = partial
-        out.integers(count, *total, *encode_non_finite(non_finite))
+    def write(self, partial: FloatTotal, out: BinaryWriter) -> None:
+        out.integer(partial[0])
+        exact.write_scaled((partial[1], partial[2]), out)
+        exact.write_non_finite(partial[3], out)
 
-    def read(self, data: BinaryReader) -> Partial:
-        count, mantissa, exponent, non_finite_marker = data.integers(4)
-        return count, ScaledInt(mantissa, exponent), read_non_finite(data, non_finite_marker)
+    def read(self, data: BinaryReader) -> FloatTotal:
+        count = data.integer()
+        mantissa, exponent = exact.read_scaled(data)
+        return count, mantissa, exponent, exact.read_non_finite(data)
+
+    def merge_encoded(self, a: BinaryReader, b: BinaryReader, out: BinaryWriter) -> None:
+        self.write(self.merge(self.read(a), self.read(b)), out)
 
 
+@final
 class Variance(Algebra):
-    """The variance or standard deviation of a sample or a population.
-
-    Partials are (count, sum, sum of squares, non-finite counts). Both sums are exact, for integers
-    and floats alike.
-    """
+    """The variance or standard deviation of a sample or a population, of integers or floats."""
 
     def __init__(self, kind: str, is_population: bool = False) -> None:
-        self._root = kind == "stddev"
+        self._is_root = kind == "stddev"
         self._ddof = 0 if is_population else 1
 
-    def empty(self) -> Partial:
+    def empty(self) -> Squares:
         return 0, ZERO, ZERO, ALL_FINITE
 
-    def add(self, partial: Partial, value: float, order: EventOrder) -> Partial:
-        count, total, squares, non_finite = partial
-        if isinstance(value, float) and not math.isfinite(value):
-            return count + 1, total, squares, count_non_finite(non_finite, value)
-        term = to_scaled_int(value)
-        square = ScaledInt(term.mantissa * term.mantissa, 2 * term.exponent)
-        return (
-            count + 1,
-            exact.add_scaled(total, term),
-            exact.add_scaled(squares, square),
-            non_finite,
-        )
+    def add(self, partial: Squares, value: Any, order: EventOrder) -> Squares:
+        if not math.isfinite(value):
+            return self.merge(partial, (1, ZERO, ZERO, exact.count_non_finite(value)))
+        term = exact.to_scaled_int(value)
+        return self.merge(partial, (1, term, (term[0] * term[0], 2 * term[1]), ALL_FINITE))
 
-    def merge(self, a: Partial, b: Partial) -> Partial:
+    def merge(self, a: Squares, b: Squares) -> Squares:
         total, squares = exact.add_scaled(a[1], b[1]), exact.add_scaled(a[2], b[2])
-        return a[0] + b[0], total, squares, merge_non_finite(a[3], b[3])
+        return a[0] + b[0], total, squares, exact.add_non_finite(a[3], b[3])
 
-    def finish(self, partial: Partial) -> float | None:
+    def finish(self, partial: Squares) -> Any:
         """Returns the result, None for too few values, or NaN for non-finite input."""
         count, total, squares, non_finite = partial
         if count <= self._ddof:
             return None
-        if non_finite != ALL_FINITE:
+        if len(non_finite):
             return math.nan
         variance = exact.variance(count, total, squares, self._ddof)
-        return math.sqrt(variance) if self._root else variance
+        return math.sqrt(variance) if self._is_root else variance
 
-    def write(self, partial: Partial, out: BinaryWriter) -> None:
-        count, total, squares, non_finite = partial
-        out.integers(count, *total, *squares, *encode_non_finite(non_finite))
+    def write(self, partial: Squares, out: BinaryWriter) -> None:
+        out.integer(partial[0])
+        exact.write_scaled(partial[1], out)
+        exact.write_scaled(partial[2], out)
+        exact.write_non_finite(partial[3], out)
 
-    def read(self, data: BinaryReader) -> Partial:
-        count, *sums, non_finite_marker = data.integers(6)
-        return (
-            count,
-            ScaledInt(*sums[:2]),
-            ScaledInt(*sums[2:]),
-            read_non_finite(data, non_finite_marker),
-        )
+    def read(self, data: BinaryReader) -> Squares:
+        count, total, squares = data.integer(), exact.read_scaled(data), exact.read_scaled(data)
+        return count, total, squares, exact.read_non_finite(data)
+
+    def merge_encoded(self, a: BinaryReader, b: BinaryReader, out: BinaryWriter) -> None:
+        self.write(self.merge(self.read(a), self.read(b)), out)
 
 
+@final
 class MinMax(Algebra):
     """The minimum or maximum, with NaN propagated. Partials are tuples of zero or one value."""
 
     def __init__(self, kind: str) -> None:
         self._is_max = kind == "max"
 
-    def empty(self) -> tuple[Any, ...]:
+    def empty(self) -> Items:
         return ()
 
-    def add(self, partial: tuple[Any, ...], value: Any, order: EventOrder) -> tuple[Any, ...]:
+    def add(self, partial: Items, value: Any, order: EventOrder) -> Items:
         return self.merge(partial, (value,))
 
-    def merge(self, a: tuple[Any, ...], b: tuple[Any, ...]) -> tuple[Any, ...]:
-        if not a or not b:
-            return a or b
+    def merge(self, a: Items, b: Items) -> Items:
+        if len(a) == 0 or len(b) == 0:
+            return a if len(a) else b
         if is_nan(a[0]) or is_nan(b[0]):
             return (math.nan,)
-        return a if (a[0] >= b[0]) == self._is_max else b
+        return a if bool(a[0] >= b[0]) == self._is_max else b
 
-    def finish(self, partial: tuple[Any, ...]) -> Any:
-        return partial[0] if partial else None
+    def finish(self, partial: Items) -> Any:
+        return partial[0] if len(partial) else None
 
-    def write(self, partial: tuple[Any, ...], out: BinaryWriter) -> None:
-        out.value(partial[0] if partial else None)
+    def write(self, partial: Items, out: BinaryWriter) -> None:
+        out.value(self.finish(partial))
 
-    def read(self, data: BinaryReader) -> tuple[Any, ...]:
+    def read(self, data: BinaryReader) -> Items:
         value = data.value()
         return () if value is None else (value,)
 
@@ -226,7 +219,8 @@ class MinMax(Algebra):
 class FirstLast(Algebra):
     """The first or last ``k`` values in event order, including duplicates.
 
-    ``unpack`` decodes values that are stored in packed form: one list, or ``k`` records in a row.
+    Partials have (event time, available time, sequence, value) entries. ``unpack`` decodes values
+    that are stored in packed form: one list, or ``k`` records in a row.
     """
 
     def __init__(
@@ -237,111 +231,98 @@ class FirstLast(Algebra):
         self._k = k or 1
         self._unpack = unpack
 
-    def empty(self) -> tuple[Any, ...]:
+    def empty(self) -> Items:
         return ()
 
-    def add(self, partial: Partial, value: Any, order: EventOrder) -> Partial:
-        return self.merge(partial, ((*order, value),))
+    def add(self, partial: Items, value: Any, order: EventOrder) -> Items:
+        return self.merge(partial, ((order[0], order[1], order[2], value),))
 
-    def merge(self, a: Partial, b: Partial) -> Partial:
-        if not a or not b:
-            return a or b
-        if self._k == 1:
-            left, right = a[0], b[0]
-            if left[0] == right[0]:
-                left, right = event_sort_key(left), event_sort_key(right)
-            return a if (left >= right) == self._newest_first else b
-        events = sorted(a + b, key=event_sort_key, reverse=self._newest_first)
-        return tuple(events[: self._k])
+    def merge(self, a: Items, b: Items) -> Items:
+        return merge_entries(a, b, self._k, self._newest_first, event_sort_key)
 
-    def finish(self, partial: Partial) -> Any:
+    def finish(self, partial: Items) -> Any:
         """Returns one value, or a list if ``k`` is set. ``last`` lists the newest value first."""
-        if not partial:
+        if len(partial) == 0:
             return None
-        if self._unpack is not None:
-            return self._unpack(b"".join([event[3] for event in partial]))
-        return partial[0][3] if self._is_scalar else [event[3] for event in partial]
+        if self._is_scalar and self._unpack is None:
+            return partial[0][3]
+        values = [entry[3] for entry in partial]
+        return values if self._unpack is None else self._unpack(b"".join(values))
 
-    def write(self, partial: Partial, out: BinaryWriter) -> None:
+    def write(self, partial: Items, out: BinaryWriter) -> None:
         out.integer(len(partial))
-        for event_time, available_at, sequence, value in partial:
-            out.times(event_time, available_at)
-            out.value(sequence)
-            out.value(value)
+        for entry in partial:
+            write_entry(entry, entry[3], out)
 
-    def read(self, data: BinaryReader) -> Partial:
-        size = data.integer()
-        return (
-            (data.event_entry(),) if size == 1 else tuple([data.event_entry() for _ in range(size)])
-        )
+    def read(self, data: BinaryReader) -> Items:
+        count = data.count()
+        if count == 1:
+            return ((data.time(), data.time(), data.value(), data.value()),)
+        return tuple([(data.time(), data.time(), data.value(), data.value()) for _ in range(count)])
 
 
+@final
 class TopK(Algebra):
     """The ``k`` largest values, largest first, including duplicates; NaN is lowest."""
 
     def __init__(self, k: int) -> None:
         self._k = k
 
-    def empty(self) -> tuple[Any, ...]:
+    def empty(self) -> Items:
         return ()
 
-    def add(self, partial: Partial, value: Any, order: EventOrder) -> Partial:
+    def add(self, partial: Items, value: Any, order: EventOrder) -> Items:
         return self.merge(partial, (value,))
 
-    def merge(self, a: Partial, b: Partial) -> Partial:
+    def merge(self, a: Items, b: Items) -> Items:
         return tuple(sorted(a + b, key=value_sort_key, reverse=True)[: self._k])
 
-    def finish(self, partial: Partial) -> list[Any] | None:
-        return list(partial) or None
+    def finish(self, partial: Items) -> Any:
+        return list(partial) if len(partial) else None
 
-    def write(self, partial: Partial, out: BinaryWriter) -> None:
-        out.value(list(partial))
+    def write(self, partial: Items, out: BinaryWriter) -> None:
+        out.value(partial)
 
-    def read(self, data: BinaryReader) -> Partial:
+    def read(self, data: BinaryReader) -> Items:
         return tuple(data.value())
 
 
-def to_scaled_int(value: float) -> ScaledInt:
-    """Losslessly converts a finite number to a scaled integer."""
-    numerator, denominator = value.as_integer_ratio()
-    return exact.normalize(numerator, 1 - denominator.bit_length())
+def merge_entries(
+    a: Items, b: Items, limit: int, newest_first: bool, sort_key: Callable[[Any], Any]
+) -> Items:
+    """Returns the first entries of two sorted partials. ``sort_key`` decides at equal times."""
+    if len(a) == 0 or len(b) == 0:
+        entries = a if len(a) else b
+        return entries if len(entries) <= limit else entries[:limit]
+    if limit == 1:
+        return (a[0] if _comes_first(a[0], b[0], newest_first, sort_key) else b[0],)
+    merged, i, j = list[Any](), 0, 0
+    for _ in range(min(limit, len(a) + len(b))):
+        if j == len(b) or (i < len(a) and _comes_first(a[i], b[j], newest_first, sort_key)):
+            merged.append(a[i])
+            i += 1
+        else:
+            merged.append(b[j])
+            j += 1
+    return tuple(merged)
 
 
-def count_non_finite(non_finite: NonFiniteCounts, value: float) -> NonFiniteCounts:
-    """Returns new counts that include ``value``, which is NaN or infinite."""
-    kind = "nan" if value != value else "plus" if value > 0 else "minus"
-    return non_finite._replace(**{kind: getattr(non_finite, kind) + 1})
+def _comes_first(a: Items, b: Items, newest_first: bool, sort_key: Callable[[Any], Any]) -> bool:
+    a_time: int = a[0]
+    b_time: int = b[0]
+    is_newer = bool(sort_key(a) >= sort_key(b)) if a_time == b_time else a_time > b_time
+    return is_newer == newest_first
 
 
-def merge_non_finite(a: NonFiniteCounts, b: NonFiniteCounts) -> NonFiniteCounts:
-    """Adds two sets of NaN and infinity counts."""
-    if a is ALL_FINITE or b is ALL_FINITE:
-        return b if a is ALL_FINITE else a
-    return NonFiniteCounts(a.nan + b.nan, a.plus + b.plus, a.minus + b.minus)
+def write_entry(entry: Items, value: Any, out: BinaryWriter) -> None:
+    """Writes an event's two times and its sequence, followed by ``value``."""
+    out.time(entry[0])
+    out.time(entry[1])
+    out.value(entry[2])
+    out.value(value)
 
 
-def is_nan(value: Any) -> bool:
-    """Whether a value is NaN."""
-    return isinstance(value, float) and value != value
-
-
-def value_sort_key(value: Any) -> tuple[bool, Any]:
-    """Returns a sort key that orders NaN first and other values in their natural order."""
-    return (False, 0) if is_nan(value) else (True, value)
-
-
-def event_sort_key(event: tuple[int, int, Any, Any]) -> tuple[Any, ...]:
+def event_sort_key(event: Items) -> Items:
     """Returns a sort key of event time, available time, sequence (nulls first) and value."""
     event_time, available_at, sequence, value = event
-    sequence_key = (False, 0) if sequence is None else (True, sequence)
-    return event_time, available_at, sequence_key, value_sort_key(value)
-
-
-def encode_non_finite(counts: NonFiniteCounts) -> tuple[int, ...]:
-    """Encodes NaN and infinity counts: 0 if there are none, otherwise 1 and the three counts."""
-    return (0,) if counts is ALL_FINITE or counts == ALL_FINITE else (1, *counts)
-
-
-def read_non_finite(reader: BinaryReader, marker: int) -> NonFiniteCounts:
-    """Reads the NaN and infinity counts, which are only stored if ``marker`` is not 0."""
-    return NonFiniteCounts(*reader.integers(3)) if marker else ALL_FINITE
+    return event_time, available_at, sequence is not None, sequence, value_sort_key(value)

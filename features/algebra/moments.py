@@ -10,9 +10,16 @@ import math
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
+from tondo.features.algebra.base import Algebra, EventOrder, Partial
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
-from tondo.features.algebra.exact import ZERO, ScaledInt, add_scaled, rounded_ratio
-from tondo.features.algebra.kinds import Algebra, EventOrder, Partial, to_scaled_int
+from tondo.features.algebra.exact import (
+    ZERO,
+    add_scaled,
+    read_scaled,
+    rounded_ratio,
+    to_scaled_int,
+    write_scaled,
+)
 from tondo.features.algebra.pairs import input_dtypes, unpack_pair
 from tondo.features.durations import DAY
 from tondo.features.values.dtypes import DType
@@ -88,14 +95,13 @@ STATISTICS = {
 }
 
 
-class ProductSums:
+class ProductSums(Algebra):
     """Exact sums of products of inputs. Partials are (count, non-finite count, *sums)."""
 
     def __init__(self, products: Sequence[Product]) -> None:
         self.products = products
 
     def empty(self) -> Partial:
-        """Returns the partial of no events."""
         return 0, 0, *[ZERO] * len(self.products)
 
     def of_event(self, inputs: Sequence[float]) -> Partial:
@@ -108,24 +114,23 @@ class ProductSums:
             for index in product:
                 mantissa *= factors[index][0]
                 exponent += factors[index][1]
-            terms.append(ScaledInt(mantissa, exponent) if mantissa else ZERO)
+            terms.append((mantissa, exponent) if mantissa else ZERO)
         return 1, 0, *terms
 
     def merge(self, a: Partial, b: Partial) -> Partial:
-        """Adds two partials."""
         return a[0] + b[0], a[1] + b[1], *map(add_scaled, a[2:], b[2:])
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
-        """Writes the two counts, then the mantissa and exponent of each sum."""
-        out.integers(*partial[:2], *[number for total in partial[2:] for number in total])
+        out.integer(partial[0])
+        out.integer(partial[1])
+        for total in partial[2:]:
+            write_scaled(total, out)
 
     def read(self, data: BinaryReader) -> Partial:
-        """Reverses ``write``."""
-        numbers = data.integers(2 + 2 * len(self.products))
-        return numbers[0], numbers[1], *map(ScaledInt, numbers[2::2], numbers[3::2])
+        return data.integer(), data.integer(), *[read_scaled(data) for _ in self.products]
 
 
-class Moments(ProductSums, Algebra):
+class Moments(ProductSums):
     """One of the ``STATISTICS``, of numbers or of packed pairs."""
 
     def __init__(self, kind: str, dtype: DType, is_population: bool) -> None:

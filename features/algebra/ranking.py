@@ -1,3 +1,4 @@
+# compiled with mypyc
 """Aggregations that rank values: the mode, quantiles, and first or last distinct values."""
 
 from __future__ import annotations
@@ -6,37 +7,27 @@ import math
 from bisect import bisect_right
 from collections.abc import Iterable
 from itertools import accumulate
-from typing import Any
+from typing import Any, Final, final
 
-import numpy as np
-
-from tondo.features.algebra.bytes import BinaryReader
-from tondo.features.algebra.collections import OVERFLOW, BoundedMap, Grouped, nan_to_none
-from tondo.features.algebra.exact import Floats
-from tondo.features.algebra.kinds import (
-    Algebra,
-    Count,
-    EventOrder,
-    FirstLast,
-    Partial,
-    event_sort_key,
-)
+from tondo.features.algebra.base import Algebra, EventOrder, Partial
+from tondo.features.algebra.collections import BoundedMap, nan_to_none, sorted_keys
+from tondo.features.algebra.kinds import Count, FirstLast, Items, event_sort_key
 from tondo.features.language.aggregations import MAX_DISTINCT_VALUES
 
-MAX_EXACT_VALUES = 100
+MAX_EXACT_VALUES: Final = 100
 """A quantile of more values is rounded, except in a window of events."""
-_KEPT_BITS = 7
+KEPT_BITS: Final = 7
 """Rounding to these significant bits changes a value by less than 0.8 %, and no integer to 128."""
-_MAX_ROUNDED = math.ldexp(1 - 2.0**-_KEPT_BITS, 1_024)
-MAX_ROUNDED_VALUES = 2_100 << _KEPT_BITS
+MAX_ROUNDED: Final = math.ldexp(1 - 2.0**-KEPT_BITS, 1_024)
+MAX_ROUNDED_VALUES: Final = 2_100 << KEPT_BITS
 """More than the number of floats with that many bits, so a quantile never overflows."""
 
 
 class ValueCounts(BoundedMap):
     """Base class for aggregations whose partials map each value to its count."""
 
-    def __init__(self) -> None:
-        super().__init__(Count())
+    def __init__(self, bound: int) -> None:
+        super().__init__(Count(), bound, "distinct values")
 
     def count_entries(self, entries: Iterable[Any]) -> Partial:
         """Returns the partial of these entries, without copying it for each one as ``add`` does."""
@@ -46,15 +37,13 @@ class ValueCounts(BoundedMap):
             counts[entry] = counts.get(entry, 0) + 1
         return self._enforce_limit(counts)
 
-    def read(self, data: BinaryReader) -> Partial:
-        size = data.integer()
-        return OVERFLOW if size < 0 else data.value_counts(size)
 
-
+@final
 class Mode(ValueCounts):
     """The most frequent value, or the smallest of several. NaN is one value, and the lowest."""
 
-    _bound, _entry_label = MAX_DISTINCT_VALUES, "distinct values"
+    def __init__(self) -> None:
+        super().__init__(MAX_DISTINCT_VALUES)
 
     def finish(self, partial: Partial) -> Any:
         counts = self.entries(partial)
@@ -66,6 +55,7 @@ class Mode(ValueCounts):
         return min([value for value, count in counts.items() if count == max_count])
 
 
+@final
 class Quantile(ValueCounts):
     """A linearly interpolated quantile. Partials count each value.
 
@@ -74,14 +64,12 @@ class Quantile(ValueCounts):
     A clamped value still rounds as the original does, so the order of merges does not matter.
     """
 
-    _bound, _entry_label = MAX_ROUNDED_VALUES, "distinct values"
-
     def __init__(self, share: float, *, is_exact: bool) -> None:
-        super().__init__()
+        super().__init__(MAX_ROUNDED_VALUES)
         self.share = share
         self.is_exact = is_exact
 
-    def add(self, partial: Partial, value: float, order: EventOrder) -> Partial:
+    def add(self, partial: Partial, value: Any, order: EventOrder) -> Partial:
         return self.merge(partial, {float(value) if value == value else None: 1})
 
     def count_entries(self, entries: Iterable[Any]) -> Partial:
@@ -89,7 +77,7 @@ class Quantile(ValueCounts):
         return _round_entries(counts, counts) if self._is_rounded(counts) else counts
 
     def merge(self, a: Partial, b: Partial) -> Partial:
-        counts = dict(self.entries(a))
+        counts = self.entries(a).copy()
         for entry, count in self.entries(b).items():
             counts[entry] = counts.get(entry, 0) + count
         if not self._is_rounded(counts):
@@ -105,10 +93,10 @@ class Quantile(ValueCounts):
         )
 
     def _exact_entries(self, counts: dict[Any, int]) -> Iterable[Any]:
-        numbers = counts.keys() - {None} if None in counts else counts.keys()
+        numbers = [entry for entry in counts if entry is not None]
         return (min(numbers), max(numbers)) if numbers and self._is_rounded(counts) else numbers
 
-    def of_numbers(self, numbers: list[float]) -> float:
+    def of_numbers(self, numbers: list[Any]) -> float:
         """Returns the exact quantile of one or more finite numbers, without counting them."""
         ordered, position = sorted(numbers), self.share * (len(numbers) - 1)
         low, high = float(ordered[math.floor(position)]), float(ordered[math.ceil(position)])
@@ -118,7 +106,7 @@ class Quantile(ValueCounts):
         counts = self.entries(partial)
         if not counts:
             return None
-        values = [None, *sorted(counts.keys() - {None})] if None in counts else sorted(counts)
+        values = sorted_keys(counts)
         ends = [*accumulate(map(counts.__getitem__, values))]
         position = self.share * (ends[-1] - 1)
         low = values[bisect_right(ends, math.floor(position))]
@@ -126,16 +114,15 @@ class Quantile(ValueCounts):
         if low is None:
             return math.nan
         if ends[-1] > MAX_EXACT_VALUES and not self.is_exact:
-            bounds = values[1 if None in counts else 0], values[-1]
-            low, high = _round_within(low, *bounds), _round_within(high, *bounds)
+            least = values[1 if None in counts else 0]
+            low, high = (
+                _round_within(low, least, values[-1]),
+                _round_within(high, least, values[-1]),
+            )
         return float(low if low == high else interpolate(low, high, position % 1))
 
-
-def without_rounding(algebra: Algebra) -> Algebra:
-    """Returns a faster algebra for merges. ``algebra`` can finish the result but not store it."""
-    if type(algebra) is Grouped and type(algebra.inner) is Quantile:
-        return Grouped(without_rounding(algebra.inner), is_count=False)
-    return Quantile(algebra.share, is_exact=True) if type(algebra) is Quantile else algebra
+    def for_reading(self) -> Algebra:
+        return Quantile(self.share, is_exact=True)  # finish rounds the two values that it needs
 
 
 def _round_entries(counts: dict[Any, int], entries: Iterable[Any]) -> dict[Any, int]:
@@ -152,24 +139,12 @@ def _round_entries(counts: dict[Any, int], entries: Iterable[Any]) -> dict[Any, 
 
 
 def _round_within(number: Any, minimum: Any, maximum: Any) -> Any:
-    if -_MAX_ROUNDED < number < _MAX_ROUNDED:
+    if -MAX_ROUNDED < number < MAX_ROUNDED:
         fraction, exponent = math.frexp(number)
-        number = math.ldexp(round(fraction * (1 << _KEPT_BITS)), exponent - _KEPT_BITS)
+        number = math.ldexp(round(fraction * (1 << KEPT_BITS)), exponent - KEPT_BITS)
     elif math.isfinite(number):
-        number = math.copysign(_MAX_ROUNDED, number)
+        number = math.copysign(MAX_ROUNDED, number)
     return minimum if number < minimum else maximum if number > maximum else number
-
-
-def round_numbers(numbers: Floats) -> Floats:
-    """Rounds a column as a quantile of many values does, without clamping. Keeps the order."""
-    fractions, exponents = np.frexp(np.clip(numbers, -_MAX_ROUNDED, _MAX_ROUNDED))
-    rounded = np.ldexp(np.rint(fractions * 2**_KEPT_BITS), exponents - _KEPT_BITS)
-    return np.where(np.isfinite(numbers), rounded, numbers)
-
-
-def rounding_step(number: float) -> float:
-    """Returns the distance between rounded values near a finite number."""
-    return math.ldexp(1.0, math.frexp(number)[1] - _KEPT_BITS) if number else 0.0
 
 
 def interpolate(low: Any, high: Any, fraction: Any) -> Any:
@@ -177,10 +152,11 @@ def interpolate(low: Any, high: Any, fraction: Any) -> Any:
     return low * (1 - fraction) + high * fraction + 0.0
 
 
+@final
 class DistinctFirstLast(FirstLast):
     """The first or last ``k`` different values, each at its first or last occurrence."""
 
-    def merge(self, a: Partial, b: Partial) -> Partial:
+    def merge(self, a: Items, b: Items) -> Items:
         if not a or not b:
             return a or b
         events: dict[Any, Any] = {}

@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from tondo.features.algebra.exact import Floats, rounded_ratio
-from tondo.features.batch.digits import DIGIT_BITS
+from tondo.features.algebra.exact import rounded_ratio
+from tondo.features.batch.digits import DIGIT_BITS, Floats
 from tondo.features.batch.order import Ints
 
 _BASE = 1 << DIGIT_BITS

@@ -5,10 +5,11 @@ from __future__ import annotations
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.exact import Floats
-from tondo.features.algebra.ranking import MAX_EXACT_VALUES, round_numbers, rounding_step
+from tondo.features.algebra.ranking import MAX_EXACT_VALUES
 from tondo.features.batch import covering
+from tondo.features.batch.digits import Floats
 from tondo.features.batch.queries import Intervals
+from tondo.features.batch.rounding import round_numbers, rounding_step
 
 _SAMPLE_WINDOWS = 6
 _MIN_STEPS = 8

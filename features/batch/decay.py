@@ -6,9 +6,9 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.decay import ERA_HALF_LIVES, Decayed, weight_at
-from tondo.features.algebra.exact import Floats
 from tondo.features.batch import covering
 from tondo.features.batch.big_integers import BigIntegers, round_quotient
+from tondo.features.batch.digits import Floats
 from tondo.features.batch.order import Ints, argsort_by_pair, block_slices, run_starts
 from tondo.features.batch.product_sums import Inputs, sum_products, zero_non_finite
 from tondo.features.batch.queries import Intervals

@@ -5,12 +5,12 @@ from __future__ import annotations
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.collections import bucket_midpoints
-from tondo.features.algebra.exact import Floats
-from tondo.features.algebra.ranking import MAX_EXACT_VALUES, Quantile, interpolate, round_numbers
+from tondo.features.algebra.ranking import MAX_EXACT_VALUES, Quantile, interpolate
 from tondo.features.batch import covering
+from tondo.features.batch.digits import Floats
 from tondo.features.batch.picks import flip_negative_bits, value_ranks, values_at
 from tondo.features.batch.queries import Intervals, Ints
+from tondo.features.batch.rounding import bucket_midpoints, round_numbers
 from tondo.features.batch.segments import split_into_segments
 from tondo.features.batch.selection import select_events
 from tondo.features.batch.sums import AggregateResult

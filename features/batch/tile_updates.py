@@ -16,6 +16,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from tondo.features.algebra.base import Partial
 from tondo.features.algebra.compiled import (
     AggregationInput,
     CompiledAggregation,
@@ -31,13 +32,13 @@ from tondo.features.algebra.kinds import (
     FloatSum,
     IntSum,
     MinMax,
-    Partial,
     Variance,
 )
 from tondo.features.algebra.moments import Moments, ProductSums
 from tondo.features.algebra.pairs import input_dtypes, unpack_columns
 from tondo.features.algebra.ranking import Mode, Quantile, ValueCounts
-from tondo.features.algebra.state import EntityState, add_to_tiles
+from tondo.features.algebra.state import EntityState, TileFeed, TileUpdate, add_to_tiles
+from tondo.features.algebra.storage import Slot
 from tondo.features.algebra.view import (
     EventRow,
     ViewAlgebra,
@@ -112,14 +113,13 @@ def _float_sum_partials(runs: EventRuns) -> list[Partial]:
     numbers = runs.numbers()
     is_finite = np.isfinite(numbers)
     integers = scale_floats(np.where(is_finite, numbers, 0.0))
-    return list(
-        zip(
-            _count_partials(runs),
-            _scaled_sums(runs, integers),
-            _count_non_finite(runs, numbers, is_finite),
-            strict=True,
+    totals, others = _scaled_sums(runs, integers), _count_non_finite(runs, numbers, is_finite)
+    return [
+        (count, mantissa, exponent, other)
+        for count, (mantissa, exponent), other in zip(
+            _count_partials(runs), totals, others, strict=True
         )
-    )
+    ]
 
 
 def _variance_partials(runs: EventRuns) -> list[Partial]:
@@ -248,9 +248,7 @@ def _count_non_finite(
         return [ALL_FINITE] * len(runs.starts)
     masks = (np.isnan(numbers), np.isposinf(numbers), np.isneginf(numbers))
     counts = zip(*(runs.sum_per_run(mask.astype(np.int64)) for mask in masks), strict=True)
-    return [
-        NonFiniteCounts(*run_counts) if any(run_counts) else ALL_FINITE for run_counts in counts
-    ]
+    return [run_counts if any(run_counts) else ALL_FINITE for run_counts in counts]
 
 
 VECTORIZED_AGGREGATORS: Mapping[type, Callable[[EventRuns], list[Partial]]] = {
@@ -268,17 +266,13 @@ VECTORIZED_AGGREGATORS: Mapping[type, Callable[[EventRuns], list[Partial]]] = {
 """The vectorized implementation for each algebra class."""
 
 
-TileUpdate = tuple[int, int, Partial]
-"""An entity index, a hop (µs), and the block's partial tile for that hop."""
-
-
 @dataclass(frozen=True, slots=True)
 class TileUpdates:
     """The changes that one event block makes to entity states.
 
     ``newest`` is each entity's latest available_at (µs), and ``by_slot`` lists the updates per
-    aggregation. ``waiting`` contains future-dated events (event time after available_at), which the
-    other fields exclude.
+    aggregation, sorted by entity. ``waiting`` contains future-dated events (event time after
+    available_at), which the other fields exclude.
     """
 
     keys: list[bytes]
@@ -292,13 +286,10 @@ class TileUpdates:
         return {*self.keys, *(row.key for row in self.waiting)}
 
     def apply_to(self, states: Mapping[bytes, EntityState]) -> None:
-        """Applies the updates. ``states`` must contain every key in ``touched``."""
-        block_states = [states[key] for key in self.keys]
-        for state, newest_time in zip(block_states, self.newest, strict=True):
-            state.newest = max(state.newest, newest_time)
-        for slot_index, updates in enumerate(self.by_slot):
-            for entity, hop, tile in updates:
-                block_states[entity].merge(slot_index, hop, tile)
+        """Applies the updates. ``states`` must contain all ``affected_keys``."""
+        feed = TileFeed(self.by_slot, self.newest)
+        for key in self.keys:
+            feed.merge_next(states[key])
         for row in self.waiting:
             states[row.key].add(row)
 
@@ -327,8 +318,8 @@ def tile_updates(algebra: ViewAlgebra, events: pa.Table, settled: int | None = N
         keys,
         newest_times,
         [
-            block.tile_updates(slot, settled) if algebra.slots.owners[index] == index else []
-            for index, slot in enumerate(algebra.slots)
+            block.tile_updates(slot, stored, settled) if stored.is_owner else []
+            for slot, stored in zip(algebra.slots, algebra.slots.storage.slots, strict=True)
         ],
         future_events,
     )
@@ -345,12 +336,12 @@ class _EventBlock:
     entities: Ints
 
     def tile_updates(
-        self, slot: CompiledAggregation, min_query_time: int | None
+        self, slot: CompiledAggregation, stored: Slot, min_query_time: int | None
     ) -> list[TileUpdate]:
         """Computes the tile updates for one aggregation."""
         inputs = slot.take(self.columns, len(self.times))
         if inputs.placed is not None:
-            return self._aggregate_row_by_row(slot, inputs, inputs.placed[self.rows])
+            return self._aggregate_row_by_row(slot, stored, inputs, inputs.placed[self.rows])
         mask, lookback = inputs.chosen[self.rows], slot.spec.lookback
         if min_query_time is not None and lookback is not None and slot.hop is not None:
             start = window_start(min_query_time, lookback, slot.segment or slot.hop)
@@ -358,7 +349,7 @@ class _EventBlock:
         aggregate_runs = VECTORIZED_AGGREGATORS.get(type(slot.inner))
         is_vectorizable = inputs.failed is None and inputs.groups is None and inputs.signs is None
         if aggregate_runs is None or not is_vectorizable:
-            return self._aggregate_row_by_row(slot, inputs, mask)
+            return self._aggregate_row_by_row(slot, stored, inputs, mask)
         if inputs.values is not None and inputs.values.null_count:
             mask &= inputs.values.is_valid().to_numpy(zero_copy_only=False)[self.rows]
         rows, entities = self.rows[mask], self.entities[mask]
@@ -376,14 +367,14 @@ class _EventBlock:
         return list(zip(entities[starts].tolist(), hops[starts].tolist(), tiles, strict=True))
 
     def _aggregate_row_by_row(
-        self, slot: CompiledAggregation, inputs: AggregationInput, mask: Mask
+        self, slot: CompiledAggregation, stored: Slot, inputs: AggregationInput, mask: Mask
     ) -> list[TileUpdate]:
         values = to_input_values(inputs, slot.dtype)
         sort_keys = list(event_sort_keys(self.columns, self.source))
         tiles: dict[int, dict[int, Partial]] = {}
         for row, entity in zip(self.rows[mask].tolist(), self.entities[mask].tolist(), strict=True):
             if values[row] is not None:
-                add_to_tiles(slot, tiles.setdefault(entity, {}), values[row], sort_keys[row])
+                add_to_tiles(stored, tiles.setdefault(entity, {}), values[row], sort_keys[row])
         return [
             (entity, hop, tile)
             for entity, tiles_by_hop in tiles.items()

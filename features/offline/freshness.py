@@ -12,7 +12,7 @@ from dataclasses import replace
 from itertools import dropwhile, pairwise
 from typing import Any, NamedTuple
 
-from tondo.features.algebra.state import NEVER
+from tondo.features.algebra.cells import NEVER
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.timeline import Timeline
 from tondo.features.definitions.joined import with_joined_sources

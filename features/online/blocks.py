@@ -1,45 +1,24 @@
-"""The features of many rows as bytes, which the matrix, the metrics and the log read whole.
-
-A block has nine bytes for each row and output. The first holds the type, and the state in its upper
-half. The others hold a little-endian number or, for strings, lists and maps, an index into objects.
-"""
+"""The packed features of many rows, which the matrix, the metrics and the log read whole."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple, overload
+from typing import Any, overload
 
 import numpy as np
 from numpy.typing import NDArray
 
-from tondo.features.compiled import native
+from tondo.features.algebra.rows import STATES, unpack_values, with_own_objects
+from tondo.features.online.block_matrix import BlockColumn, matrix_bytes
 from tondo.features.online.served import Position, Served
 
-# The types and states match csrc/values.h.
-IS_NONE, IS_BOOL, IS_INT, IS_FLOAT, IS_OBJECT = range(5)
-STATES = ("value", "empty", "absent", "expired", "error")
 PACKED_VALUE = np.dtype([("tag", "u1"), ("bits", "<i8")])
 _PACKED_BYTES = PACKED_VALUE.itemsize
 _VALUE_TAGS = bytes(range(16))
 _STATE_OF_TAG = [state for state in STATES for _ in _VALUE_TAGS]
 
 Tiers = dict[str, tuple[str, int]]
-
-
-class BlockColumn(NamedTuple):
-    """How the output with an index fills ``length`` inputs of a model. Nulls and padding are NaN.
-
-    Attributes:
-        is_count: Whether the input is the number of the list's items.
-        codes: The numbers of known strings. Other strings become ``unknown``.
-    """
-
-    output: int
-    length: int = 1
-    is_count: bool = False
-    codes: dict[str, int] | None = None
-    unknown: float = 0.0
 
 
 @dataclass(slots=True, eq=False)
@@ -77,22 +56,22 @@ class ServedBlock(Sequence[Served]):
         if len(numbers) == len(self.positions):
             return self
         start, stop = numbers.start, numbers.stop
-        data, objects = native.block_part(self.data[start * stride : stop * stride], self.objects)
+        data, objects = with_own_objects(self.data[start * stride : stop * stride], self.objects)
         layout = self.roles, self.width, self.at, self.tiers, self.first + start
         return ServedBlock(data, objects, self.positions[start:stop], *layout)
 
     def values(self) -> list[list[Any]]:
         """Returns the values of each row."""
-        values, width = native.block_values(self.data, self.objects), self.width
+        values, width = unpack_values(self.data, self.objects), self.width
         if len(values) == width > 0:
             return [values]
         return [values[row * width : (row + 1) * width] for row in range(len(self.positions))]
 
     def matrix(self, columns: tuple[BlockColumn, ...], inputs: int) -> NDArray[np.float32] | None:
         """Returns a model's input with this many numbers per row, or None if a list is too long."""
-        matrix = np.empty((len(self.positions), inputs), np.float32)
-        fits = native.block_matrix(self.data, self.objects, self.width, columns, matrix)
-        return matrix if fits else None
+        data = matrix_bytes(self.data, self.objects, self.width, columns)
+        shape = len(self.positions), inputs
+        return None if data is None else np.ndarray(shape, np.float32, bytearray(data))
 
     def states(self) -> list[list[str]]:
         """Returns the states of all values, in any order, as lists of equal states."""
@@ -106,7 +85,7 @@ class ServedBlock(Sequence[Served]):
     def _build_row(self, number: int, data: bytes) -> Served:
         positions = zip(self.roles, self.positions[number], strict=True)
         return Served(
-            native.block_values(data, self.objects),
+            unpack_values(data, self.objects),
             [_STATE_OF_TAG[tag] for tag in data[::_PACKED_BYTES]],
             ["none"] * self.width,
             {role: position for role, position in positions if position is not None},

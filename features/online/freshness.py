@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Set
 from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple
 
-from tondo.features.algebra.state import NEVER
+from tondo.features.algebra.cells import NEVER
 from tondo.features.batch.timeline import format_time
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.durations import DAY, FOREVER, MINUTE, SECOND, duration

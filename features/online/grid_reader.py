@@ -13,8 +13,8 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import FOREVER
 from tondo.features.online.freshness import Freshness
 from tondo.features.online.reader import MIN_IDLE_TIME_US, FeatureReader, RowEntries
-from tondo.features.online.reads.cache import CachedEntity
 from tondo.features.online.reads.derived import Row
+from tondo.features.online.reads.entries import CachedEntity
 from tondo.features.online.reads.staleness import LatestFreshness, StaleMarker
 from tondo.features.online.scanning import watermark
 from tondo.features.online.served import Served
@@ -96,22 +96,28 @@ class GridReader(FeatureReader):
     def _build_result(self, row: Row, query_time: int, now: int, entries: RowEntries) -> Served:
         result = super()._build_result(row, query_time, now, entries)
         for index, (entry, _) in enumerate(entries):
-            if entry and entry.is_published and self._lacks_events(index, entry, query_time):
+            if (
+                entry
+                and entry.coverage.is_published
+                and self._lacks_events(index, entry, query_time)
+            ):
                 role = self._roles[index]
                 reason = f"view {role} may lack events from before {format_time(query_time)}"
                 result = self._marker.mark(result, [role], reason)
         return result
 
     def _lacks_events(self, index: int, entry: CachedEntity, grid_time: int) -> bool:
-        needed_until, position = grid_time - self._delay, entry.position
+        needed_until, position = grid_time - self._delay, entry.coverage.position
         if position.offsets:  # a quiet stream reports only now and then, and a replay never
-            is_stalled = entry.through < entry.since - MIN_IDLE_TIME_US and not self._is_replay
-            return is_stalled and entry.through < needed_until
+            is_stalled = (
+                entry.coverage.through < entry.since - MIN_IDLE_TIME_US and not self._is_replay
+            )
+            return is_stalled and entry.coverage.through < needed_until
         freshness, copy_id = self._freshness.value, self._copy_ids[index]
         is_copy = position.version >= first_version_number(copy_id)
         known = freshness.views.get(copy_id if is_copy else self._views[index].id)
         if known is None or known.cut != position.cut:
-            return entry.through < needed_until
+            return entry.coverage.through < needed_until
         if known.behind_since is not None and known.behind_since < needed_until:
             return True
-        return max(entry.through, freshness.confirmed_at or FOREVER) < needed_until
+        return max(entry.coverage.through, freshness.confirmed_at or FOREVER) < needed_until

@@ -4,36 +4,37 @@ from __future__ import annotations
 
 import itertools
 import operator
-from array import array
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from tondo.features.algebra.finishing import ValueAndState
-from tondo.features.algebra.state import NEVER
-from tondo.features.compiled import native
+from tondo.features.algebra.base import ValueAndState
+from tondo.features.algebra.cells import NEVER
+from tondo.features.algebra.rows import ALWAYS
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online.blocks import ServedBlock, Tiers
 from tondo.features.online.reads import outage
-from tondo.features.online.reads.cache import CacheBudget, CachedEntity, CacheKey, CellCache, Lookup
+from tondo.features.online.reads.cache import CacheBudget, CacheKey, CellCache, Lookup
 from tondo.features.online.reads.computed_keys import KeyEvaluator, compile_key_rounds
 from tondo.features.online.reads.derived import (
     Row,
     append_derived_values,
     compile_request_features,
-    native_steps,
 )
+from tondo.features.online.reads.entries import CachedEntity
 from tondo.features.online.reads.erasure_mask import ErasureMask
-from tondo.features.online.reads.invalidation import ChangeFeed, Receipt
+from tondo.features.online.reads.fetching import Fetch, Fetched
+from tondo.features.online.reads.gathering import Gatherer
+from tondo.features.online.reads.invalidation import ChangeFeed
 from tondo.features.online.reads.outage import FallbackPolicy
 from tondo.features.online.reads.read_functions import read_functions
 from tondo.features.online.reads.request_events import create_view_reader
 from tondo.features.online.reads.skew import SkewCheck
 from tondo.features.online.reads.staleness import LatestFreshness
-from tondo.features.online.reads.views import ViewReader, build_splitter
+from tondo.features.online.reads.views import ViewReader
 from tondo.features.online.scanning import read_undamaged
 from tondo.features.online.served import Position, Served
 from tondo.features.online.store import STORE_TIER, EntityCells, EntityKey, OnlineReads
@@ -61,7 +62,6 @@ _FAILED_KEY = "failed key"
 _ORIGIN = operator.attrgetter("origin")
 _MAX_KEY_PASSES = 3
 """How often a request may look up new keys because newer events advanced its query time."""
-Fetched = dict[CacheKey, CachedEntity]
 Fallbacks = dict[CacheKey, tuple[CachedEntity | None, str]]
 """The entry and tier for each entity that the store did not return."""
 MapRows = Callable[..., Iterable[Any]]
@@ -115,8 +115,7 @@ class FeatureReader:
             for name in view.names:
                 indexes[f"{view.role}:{name}"] = len(indexes)
         self._derived_features = compile_request_features(plan.requests, indexes)
-        outputs = [indexes[output.ref] for output in plan.outputs]
-        self._split_outputs = build_splitter(outputs)
+        self._outputs = outputs = [indexes[output.ref] for output in plan.outputs]
         shortest_windows = (min(view.windows.values(), default=FOREVER) for view in self._views)
         self._max_idle_times = [
             max(span, MIN_IDLE_TIME_US) + plan.delay for span in shortest_windows
@@ -130,20 +129,17 @@ class FeatureReader:
         self._fallback_policy = FallbackPolicy(plan, [view.windows for view in self._views])
         self._skew = SkewCheck(plan, freshness) if plan.lag or plan.delay else None
         self._no_substitutes = ["none"] * len(plan.outputs)
-        self._cache_limits = [(cache_us, limit) for limit in self._freshness_limits]
+        self._cache_limits = [(cache_us, min(limit, ALWAYS)) for limit in self._freshness_limits]
         if self._changes is not None:
             for view in self._views:
                 self._changes.watch(view.id)  # so that even the first entries can be kept
         self._roles, self._width = tuple(view.role for view in self._views), len(outputs)
-        self._key_columns = tuple(tuple(view.keys) or view.key({}) or b"" for view in self._views)
+        self._keys = [view.key for view in self._views]
         self._key_rounds = compile_key_rounds(plan, self._views)
         self._computed_keys = [key for keys in self._key_rounds for key in keys if key.parts]
         self._service, self.functions = plan.name, read_functions(plan, self._views)
-        self._program = (
-            tuple(map(ViewReader.program, self._views, self._freshness_limits)),
-            native_steps(self._derived_features),
-            len(indexes),
-            array("q", outputs).tobytes(),
+        self._gatherer = Gatherer(
+            self._views, self._freshness_limits, self._derived_features, outputs
         )
 
     def set_mask(self, mask: ErasureMask) -> None:
@@ -189,7 +185,7 @@ class FeatureReader:
             rows, without_keys = self._with_cached_keys(rows, now, query_time)
             if without_keys:
                 return without_keys
-        lookups, _, hits = self._cache.look_up(self._key_columns, rows, now, query_time)
+        lookups, _, hits = self._cache.look_up(self._keys, rows, now, query_time)
         block = self._gather(rows, lookups, {}, now, query_time)
         if block is None or mask is not self._mask:
             return range(len(rows))
@@ -199,7 +195,7 @@ class FeatureReader:
         return block
 
     def _read_block(self, rows: list[Row], query_time: int) -> Sequence[Served]:
-        """Reads rows with one query time. Python builds only those that C declines."""
+        """Reads rows with one query time. Only degraded ones are built one by one."""
         now = query_time if self._is_replay else self._clock.now()
         if self._computed_keys:
             keyed_rows, without_keys = self._with_cached_keys(rows, now, query_time)
@@ -224,17 +220,15 @@ class FeatureReader:
     def _gather(
         self, rows: list[Row], lookups: list[Lookup], fetched: Fetched, now: int, query_time: int
     ) -> ServedBlock | None:
-        """Returns a block whose declined rows have None as their positions, or None for all."""
-        if native is None or self._mask:
+        """Returns a block whose degraded rows have None as their positions, or None for all."""
+        if self._mask:
             return None
         if self._skew is not None:
             entries = (fetched.get(each) if isinstance(each, tuple) else each for each in lookups)
             if self._skew.skewed_outputs(entries, query_time):
                 return None
         try:
-            data, objects, positions = native.gather(
-                self._program, rows, lookups, fetched, query_time
-            )
+            data, objects, positions = self._gatherer.gather(rows, lookups, fetched, query_time)
         except DamagedData:
             return None
         tiers = partial(self._tiers, lookups, fetched, now)
@@ -304,7 +298,7 @@ class FeatureReader:
                 pairs = [*itertools.product(pending_rows, evaluators)]
                 for (i, evaluator), is_valid in zip(pairs, map_rows(set_key, pairs), strict=True):
                     index, row = evaluator.view_index, keyed_rows[i]
-                    key = self._views[index].key(row)
+                    key = self._views[index].key.read(row)
                     if key is None:
                         entries[i][index] = None, TIER_NONE if is_valid else _FAILED_KEY
                         loaded_keys.pop((i, index), None)
@@ -327,7 +321,7 @@ class FeatureReader:
             if (tier := result.tiers.get(view.role)) is not None:
                 self._tier_counts[tier[0]] += 1
             else:
-                self._tier_counts[TIER_NONE] += view.key(row) is not None
+                self._tier_counts[TIER_NONE] += view.key.read(row) is not None
         return result
 
     def _load_round(
@@ -370,7 +364,7 @@ class FeatureReader:
             index = evaluator.view_index
             if evaluator.parts and not self._set_key(evaluator, row, entries, query_time):
                 return False
-            if (key := self._views[index].key(row)) is not None:
+            if (key := self._views[index].key.read(row)) is not None:
                 if (entry := self._cache.get_fresh((index, key), now, query_time)) is None:
                     return False
                 entries[index] = entry, TIER_CACHE
@@ -380,7 +374,7 @@ class FeatureReader:
         self, rows: list[Row], now: int, query_time: int
     ) -> tuple[list[Lookup], Fetched, Fallbacks]:
         """Looks up each row's entities, fetches the misses, and counts the tiers."""
-        lookups, misses, hits = self._cache.look_up(self._key_columns, rows, now, query_time)
+        lookups, misses, hits = self._cache.look_up(self._keys, rows, now, query_time)
         self._tier_counts[TIER_CACHE] += hits
         if not misses:
             return lookups, {}, {}
@@ -397,48 +391,24 @@ class FeatureReader:
         self, misses: list[CacheKey], now: int, query_time: int
     ) -> tuple[Fetched, Fallbacks]:
         """Reads entities with one request to the store, and caches them."""
-        views, mask, read_number = self._views, self._mask, next(self._read_numbers)
-        wanted: dict[CacheKey, EntityKey] = {}
-        for miss in misses:
-            wanted[miss] = views[miss[0]].id, miss[1]
-        count, asked_at = len(wanted), self._clock.now() if self._is_replay else now
+        mask, read_number = self._mask, next(self._read_numbers)
+        fetch = Fetch(self._views, misses, self._clock.now() if self._is_replay else now)
+        count = len(fetch.wanted)
         if self._is_replay and self._cache.is_used:
-            unavailable = self._record_versions({index for index, _ in wanted}, read_number)
-            wanted = {miss: each for miss, each in wanted.items() if each[0] not in unavailable}
+            down = self._record_versions({index for index, _ in misses}, read_number)
+            fetch.wanted = {miss: key for miss, key in fetch.wanted.items() if key[0] not in down}
         try:
-            results = self._read_store([*wanted.values()], query_time)
+            results = self._read_store([*fetch.wanted.values()], query_time)
         except Unavailable:
-            results = [None] * len(wanted)
-        fetched: Fetched = {}
-        outdated: Fetched = {}
-        last_index, last_version, last_position, receipt = -1, None, None, None
-        for number, miss in enumerate(wanted):
-            if (result := results[number]) is None:
-                continue
-            try:
-                entry: CachedEntity | None = views[miss[0]].decode(result, now)
-                if entry is not None and self._skew is not None:
-                    entry.young_events = self._skew.young_events(miss[0], result, entry)
-            except DamagedData:
-                continue
-            if miss[0] != last_index or result.version is not last_version:
-                last_index, last_version = miss[0], result.version
-                if last_version is not None and not self._is_replay:
-                    self._cache.record_version(last_index, last_version, read_number)
-            if self._mask:
-                entry = self._apply_mask(*miss, entry)
-            if entry is None:
-                continue
-            if self._changes is not None:
-                if entry.position is not last_position or result.origin is not None:
-                    receipt = _receipt(self._changes, result, asked_at)
-                    last_position = None if result.origin else entry.position
-                entry.receipt = receipt
-            (outdated if result.origin and result.origin.is_outdated else fetched)[miss] = entry
-        self._cache.put(fetched, self._cache_limits, read_number)
+            results = [None] * count
+        apply_mask = self._apply_mask if self._mask else None
+        for index, version in fetch.decode(results, now, self._skew, apply_mask, self._changes):
+            if version is not None and not self._is_replay:
+                self._cache.record_version(index, version, read_number)
+        self._cache.put(fetched := fetch.entries, self._cache_limits, read_number)
         fallbacks: Fallbacks = {}
         for miss in misses - fetched.keys() if len(fetched) < count else ():
-            fallbacks[miss] = self._fallback_entry(*miss, query_time, outdated.get(miss))
+            fallbacks[miss] = self._fallback_entry(*miss, query_time, fetch.outdated.get(miss))
         if mask is not self._mask:  # the cells may predate an erasure that just finished
             self._cache.clear()
         return fetched, fallbacks
@@ -501,10 +471,15 @@ class FeatureReader:
         stored_entry = self._apply_mask(view_index, key, stored_entry)
         if stored_entry is None:
             return entry, TIER_EXPIRED_CACHE
-        if cached_entry is None or max(cached_entry.through, cached_entry.floor) >= query_time:
+        if (
+            cached_entry is None
+            or max(cached_entry.coverage.through, cached_entry.coverage.floor) >= query_time
+        ):
             return stored_entry, TIER_SNAPSHOT
         # The cached entry is too stale to serve directly, but it may be newer than the snapshot.
-        return max(stored_entry, cached_entry, key=operator.attrgetter("through")), TIER_SNAPSHOT
+        return max(
+            stored_entry, cached_entry, key=operator.attrgetter("coverage.through")
+        ), TIER_SNAPSHOT
 
     def _stale_entry(self, entry: CachedEntity | None, query_time: int) -> CachedEntity | None:
         """Returns a cached entry that is recent enough to serve during an outage, or None."""
@@ -512,7 +487,7 @@ class FeatureReader:
             return None
         if self._max_staleness is None:
             return entry if query_time - entry.since <= outage.OUTAGE_GRACE_US else None
-        return entry if query_time - entry.through <= self._max_staleness else None
+        return entry if query_time - entry.coverage.through <= self._max_staleness else None
 
     def _covers_all_windows(self, view_index: int, entry: CachedEntity, query_time: int) -> bool:
         """Whether an expired entry is recent enough to have a value for every window."""
@@ -536,22 +511,23 @@ class FeatureReader:
             values += self._entry_values(view, entry, origin, row, effective_time)
             if entry is None:
                 continue
-            positions[view.role] = entry.position
+            positions[view.role] = entry.coverage.position
             if origin is TIER_SNAPSHOT:
-                tiers[view.role] = (TIER_SNAPSHOT, effective_time - entry.through)
+                tiers[view.role] = (TIER_SNAPSHOT, effective_time - entry.coverage.through)
                 snapshot_mask |= 1 << view_index
                 continue
             tiers[view.role] = _tier_name(entry, origin), _entry_age_us(entry, now)
             overdue_mask |= (origin is TIER_EXPIRED_CACHE) << view_index
             if view.includes_request and view.may_count_twice(entry, row, effective_time):
                 ambiguous_mask |= 1 << view_index
-            age = effective_time - entry.through
+            age = effective_time - entry.coverage.through
             if age > self._freshness_limits[view_index]:
                 late_mask |= self._exceeds_max_staleness(entry, effective_time) << view_index
                 if age > self._max_ages[view_index]:
                     idle_times[view_index] = age
         append_derived_values(values, self._derived_features, row, effective_time)
-        outputs, states = self._split_outputs(values)
+        outputs = [values[index][0] for index in self._outputs]
+        states = [values[index][1] for index in self._outputs]
         if overdue_mask or late_mask or snapshot_mask or idle_times or "error" in states:
             substitutes = self._fallback_policy.replace(
                 outputs, states, overdue_mask, late_mask, idle_times, snapshot_mask
@@ -572,7 +548,7 @@ class FeatureReader:
     ) -> Sequence[ValueAndState]:
         """Returns a view's values for a row, from the entry that the tier ``origin`` provided."""
         if entry is None:
-            has_null_key = origin is not _FAILED_KEY and view.key(row) is None
+            has_null_key = origin is not _FAILED_KEY and view.key.read(row) is None
             return view.null if has_null_key else view.unknown
         if origin is TIER_SNAPSHOT:
             values = self._mask_values(view, entry, outage.snapshot_values(view, entry, query_time))
@@ -587,7 +563,7 @@ class FeatureReader:
     def _view_values(
         self, view: ViewReader, entry: CachedEntity, query_time: int
     ) -> list[ValueAndState]:
-        if query_time <= entry.floor or not entry.is_published:
+        if query_time <= entry.coverage.floor or not entry.coverage.is_published:
             return view.unknown
         try:
             values = view.values(entry, query_time)
@@ -598,24 +574,15 @@ class FeatureReader:
     def _effective_query_time(self, query_time: int, entries: RowEntries) -> int:
         """Returns the query time, advanced past the newest head event if necessary."""
         newest_time = max(
-            [entry.newest for entry, _ in entries if entry is not None], default=NEVER
+            [entry.coverage.newest for entry, _ in entries if entry is not None], default=NEVER
         )
         return max(query_time, newest_time + 1)
 
     def _exceeds_max_staleness(self, entry: CachedEntity, query_time: int) -> bool:
         """Whether an entry's watermark lags by more than the service's ``max_staleness``."""
-        if self._max_staleness is None or not entry.is_published:
+        if self._max_staleness is None or not entry.coverage.is_published:
             return False
-        return query_time - entry.through > self._max_staleness
-
-
-def _receipt(changes: ChangeFeed, cells: EntityCells, asked_at: int) -> Receipt | None:
-    """Returns the receipt for a read that began at ``asked_at``, or that joined an earlier one."""
-    if (origin := cells.origin) is None:
-        return changes.receipt(cells, asked_at)
-    return changes.receipt(
-        cells, min(asked_at, origin.fetched) if origin.tier == STORE_TIER else None
-    )
+        return query_time - entry.coverage.through > self._max_staleness
 
 
 def _entry_age_us(entry: CachedEntity, now: int) -> int:

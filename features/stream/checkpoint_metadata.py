@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass, field
 
 import orjson
 
-from tondo.features.algebra.state import FORMAT
+from tondo.features.algebra.cells import FORMAT
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import DefinitionError
 from tondo.features.stream.attempts import Attempt

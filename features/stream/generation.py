@@ -17,7 +17,6 @@ from tondo.features.online.store import Cell, Head, OnlineStore, Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.classifier import EventBlock
 from tondo.features.stream.head_filter import IDS_SUFFIX, HeadFilter
-from tondo.features.stream.state_merging import StateMerger
 from tondo.features.stream.states import CheckpointChanges, StateCache
 from tondo.features.stream.tail_ids import TailIds
 
@@ -155,15 +154,12 @@ class Generation:
         events = self._filter.select(accepted_events, block.accepted_ids)
         return events if self._joiner is None else self._joiner(events)
 
-    def add(
-        self, partials: TileUpdates, events: pa.Table, merger: StateMerger | None = None
-    ) -> None:
+    def add(self, partials: TileUpdates, events: pa.Table) -> None:
         """Merges the events' partial aggregates into the entity states.
 
-        Generations that add the same ``partials`` can share their ``merger``.
         After an exception, the states may be inconsistent and the generation must be discarded.
         """
-        self._states.apply(merger or StateMerger(self.algebra.slots, partials))
+        self._states.apply(partials)
         self._filter.commit()
         self._update_latest_time(events)
 

@@ -15,11 +15,11 @@ from itertools import islice
 
 import pyarrow as pa
 
+from tondo.features.algebra.base import ValueAndState
+from tondo.features.algebra.cells import NEVER
 from tondo.features.algebra.compiled import to_plain_list
 from tondo.features.algebra.entity_keys import lookup_keys
-from tondo.features.algebra.finishing import ValueAndState
 from tondo.features.algebra.layouts import layout_of
-from tondo.features.algebra.state import NEVER
 from tondo.features.algebra.view import EventRow, ViewAlgebra, to_micros_array
 from tondo.features.definitions.join_checks import joined_column
 from tondo.features.definitions.joined import join_plan
@@ -34,7 +34,7 @@ from tondo.features.offline.lake import Lake
 from tondo.features.offline.outputs import nested_scratch_dir
 from tondo.features.online.loading.entity_histories import all_histories
 from tondo.features.online.loading.full_load import cells_before_cut
-from tondo.features.online.reads.cache import CachedEntity
+from tondo.features.online.reads.entries import CachedEntity
 from tondo.features.online.reads.views import ViewReader
 from tondo.features.online.store import Cell, EntityCells, Head, Version
 from tondo.features.online.view_ids import view_id

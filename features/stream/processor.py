@@ -65,7 +65,6 @@ from tondo.features.stream.replay import (
 from tondo.features.stream.shared_tiles import SharedTiles
 from tondo.features.stream.snapshots import CheckpointSnapshots
 from tondo.features.stream.source_follower import Missed
-from tondo.features.stream.state_merging import StateMerger
 from tondo.features.stream.tail_ids import IndexDraft, TailIdCache
 
 _FUNCTION_TIMEOUT_S = 240.0
@@ -452,7 +451,6 @@ class StreamProcessor:
         accepted_events = block.accepted_events
         for view, algebra in self._inline_algebras.items():
             partials = None if algebra.is_joined else self._tiles[algebra].updates(accepted_events)
-            merger = None if partials is None else StateMerger(algebra.slots, partials)
             for generation in self._generations_for(view):
                 head_events = self._select_events(generation, block, accepted_events)
                 if head_events is None:
@@ -462,7 +460,7 @@ class StreamProcessor:
                 if partials is None or head_events is not accepted_events or is_reordered:
                     generation.add(tiles.updates(head_events), head_events)
                 else:
-                    generation.add(partials, head_events, merger)
+                    generation.add(partials, head_events)
         self._outcome_counts.add(block)
 
     def _select_events(

@@ -5,17 +5,15 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from tondo.features.algebra.compiled import Slots
-from tondo.features.algebra.state import EntityState
+from tondo.features.algebra.state import EntityState, TileFeed
 from tondo.features.batch.tile_updates import TileUpdates
 from tondo.features.online.store import Cell
 from tondo.features.stream.checkpoint import Checkpoint
-from tondo.features.stream.first_states import SerializedState
-from tondo.features.stream.state_merging import StateMerger
 
 MAX_CACHED_ENTITIES = 100_000
 """The maximum number of states cached in memory between flushes."""
-_LARGE_SLOT_BYTES = 256
-"""A busy entity with more bytes per aggregation is cached, so that only its last hop is packed."""
+type _SerializedState = tuple[bytes, bytes]
+"""An entity's online store cell and its checkpoint state."""
 type CheckpointChanges = Mapping[str, Sequence[tuple[bytes, bytes | None]]]
 """New values, by checkpoint space."""
 
@@ -31,7 +29,7 @@ class StateCache:
         self.touched: set[bytes] = set()
         self._slots, self._checkpoint = slots, checkpoint
         self._states_by_key: dict[bytes, EntityState] = {}
-        self._serialized: dict[bytes, SerializedState] = {}  # unsaved, and not in the cache
+        self._serialized: dict[bytes, _SerializedState] = {}  # unsaved, and not in the cache
         self._previous_keys: set[bytes] = set()  # of the last block
 
     def load(self, keys: Collection[bytes]) -> dict[bytes, EntityState]:
@@ -39,21 +37,26 @@ class StateCache:
         self._decode(self._uncached_dumps(keys))
         return self._states_by_key
 
-    def apply(self, merger: StateMerger) -> None:
-        """Merges a block's updates into the states."""
-        updates, keys = merger.updates, merger.updates.affected_keys
+    def apply(self, updates: TileUpdates) -> None:
+        """Merges a block's updates into the states.
+
+        Only entities of consecutive blocks are cached. With millions of entities, the others would
+        fill the cache, and keep the garbage collector busy, before their next event.
+        """
+        keys, slots, cached = updates.affected_keys, self._slots, self._states_by_key
         dumps = self._uncached_dumps(keys)
-        max_bytes = _LARGE_SLOT_BYTES * len(self._slots)
-        for key in dumps.keys() & self._previous_keys:
-            if len(dumps[key] or b"") > max_bytes:
-                self._decode({key: dumps.pop(key)})
+        busy_keys = dumps.keys() & self._previous_keys.union(row.key for row in updates.waiting)
+        self._decode({key: dumps[key] for key in busy_keys})
         self._previous_keys = keys
-        merged_states = merger.merge(dumps)
-        self._serialized |= merged_states
-        self._decode({key: dump for key, dump in dumps.items() if key not in merged_states})
-        if merged_states:
-            updates = _without_entities(updates, merged_states)
-        updates.apply_to(self._states_by_key)
+        feed = TileFeed(updates.by_slot, updates.newest)
+        for key in updates.keys:
+            if key in cached:
+                feed.merge_next(cached[key])
+            else:
+                feed.merge_next(state := _load(slots, dumps[key]))
+                self._serialized[key] = _serialize(state)
+        for row in updates.waiting:
+            cached[row.key].add(row)
         self.touched |= keys
 
     def settled(self) -> tuple[list[Cell], list[Cell]]:
@@ -87,29 +90,14 @@ class StateCache:
 
     def _decode(self, dumps: Mapping[bytes, bytes | None]) -> None:
         for key, dump in dumps.items():
-            self._states_by_key[key] = (
-                EntityState(self._slots) if dump is None else EntityState.load(self._slots, dump)
-            )
+            self._states_by_key[key] = _load(self._slots, dump)
             self._serialized.pop(key, None)
 
 
-def _serialize(state: EntityState) -> SerializedState:
+def _load(slots: Slots, dump: bytes | None) -> EntityState:
+    return EntityState(slots) if dump is None else EntityState.load(slots, dump)
+
+
+def _serialize(state: EntityState) -> _SerializedState:
     state.settle(state.newest + 1)
     return state.pack_head(), state.dump()
-
-
-def _without_entities(updates: TileUpdates, keys: Collection[bytes]) -> TileUpdates:
-    """Omits the updates for these entities, which must not have future events."""
-    entities = [entity for entity, key in enumerate(updates.keys) if key not in keys]
-    indexes = {entity: index for index, entity in enumerate(entities)}
-    return TileUpdates(
-        keys=[updates.keys[entity] for entity in entities],
-        newest=[updates.newest[entity] for entity in entities],
-        by_slot=[
-            [(indexes[entity], hop, tile) for entity, hop, tile in tiles if entity in indexes]
-            if entities
-            else []
-            for tiles in updates.by_slot
-        ],
-        waiting=updates.waiting,
-    )

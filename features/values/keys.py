@@ -1,17 +1,15 @@
+# compiled with mypyc
 """Collision-free binary encoding of entity keys."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from functools import partial
-from typing import Any
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, final
 
-from tondo.features.compiled import native
-
-KEYLESS_PART = 0
+KEYLESS_PART: Final = 0
 """The stored key of an entity that has no key columns. Stores do not accept an empty key."""
-_SIGN_BIT = 1 << 63
-_STRING_PREFIXES = [b"s" + length.to_bytes(4, "big") for length in range(256)]
+_SIGN_BIT: Final = 1 << 63
+_STRING_PREFIXES: Final = [b"s" + length.to_bytes(4, "big") for length in range(256)]
 """Precomputed prefixes for string key parts, indexed by byte length."""
 
 
@@ -20,12 +18,12 @@ def key_bytes(values: Sequence[Any]) -> bytes | None:
 
     Every part is prefixed with its type, and a string also with its length, so keys never collide.
     """
-    parts = []
+    key = b""
     for value in values or (KEYLESS_PART,):
         if value is None:
             return None
-        parts.append(_encode_part(value))
-    return b"".join(parts)
+        key += _encode_part(value)
+    return key
 
 
 def decode_key(key: bytes) -> list[str | int]:
@@ -45,22 +43,19 @@ def decode_key(key: bytes) -> list[str | int]:
     return parts
 
 
-def key_reader(names: Sequence[str]) -> Callable[[Mapping[str, Any]], bytes | None]:
-    """Returns a function that extracts and encodes a row's key from the given columns."""
-    if not names:
-        constant_key = key_bytes(())
-        return lambda _row: constant_key
-    if native is not None:
-        return partial(native.key, tuple(names))
-    if len(names) > 1:
-        return lambda row: key_bytes([row[name] for name in names])
-    (column,) = names
+@final
+class KeyReader:
+    """Takes an entity's key from the given columns of a row."""
 
-    def read_key(row: Mapping[str, Any]) -> bytes | None:
-        value = row[column]
+    def __init__(self, names: Sequence[str]) -> None:
+        self._names: Final = list(names)
+
+    def read(self, row: Mapping[str, Any]) -> bytes | None:
+        """Returns the encoded key, or None if any of its columns is null."""
+        if len(self._names) != 1:
+            return key_bytes([row[name] for name in self._names])
+        value = row[self._names[0]]
         return None if value is None else _encode_part(value)
-
-    return read_key
 
 
 def _encode_part(value: Any) -> bytes:

@@ -24,7 +24,7 @@ from tondo.serving.inputs.tensors import STRING_DATATYPE, Tensor, text_array
 
 ARROW_MEDIA_TYPE = b"application/vnd.apache.arrow.stream"
 _CHECKED_BY_VALUE = frozenset({("float", "int"), ("float", "bool"), ("int", "bool")})
-"""Pairs of a column's and a field's type that fit for some numbers; see ``read_fields``."""
+"""Pairs of a column's and a field's type that fit for some numbers; see ``FieldReader``."""
 
 
 def warm_up_arrow() -> None:

@@ -1,11 +1,12 @@
+# compiled with mypyc
 """Reads the structure of native request bodies. Their values are checked later."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from json import JSONDecodeError
-from operator import itemgetter
-from typing import NamedTuple
+from typing import Any, Final, NamedTuple, final
+
+from mypy_extensions import mypyc_attr
 
 from tondo.features.definitions.horizon import HORIZON_FIELD
 from tondo.features.errors import BadInput
@@ -14,22 +15,24 @@ from tondo.serving.errors import TooLarge
 from tondo.serving.inputs.fields import parse_time, suggest_names
 from tondo.serving.inputs.json_limits import MAX_VALUES, check_json_size
 
-MAX_BODY = 16 * 1024 * 1024
-MAX_ROWS = 10_000
-_TOP_LEVEL_KEYS = ("entities", "request", "rows", "at", "k", "horizons")
-_ROW_KEYS = ("entities", "request")
-_EMPTY_OBJECT: Mapping[str, object] = {}
-K_HINT = 'Send one JSON request for each user: {"entities": {…}, "request": {…}, "k": 10}.'
-_FORMAT_HINT = (
+MAX_BODY: Final = 16 * 1024 * 1024
+MAX_ROWS: Final = 10_000
+_TOP_LEVEL_KEYS: Final[tuple[str, ...]] = ("entities", "request", "rows", "at", "k", "horizons")
+_ROW_KEYS: Final[tuple[str, ...]] = ("entities", "request")
+K_HINT: Final = 'Send one JSON request for each user: {"entities": {…}, "request": {…}, "k": 10}.'
+_FORMAT_HINT: Final = (
     'Send {"entities": {…}, "request": {…}} or {"rows": [{"entities": {…}, "request": {…}}, …]}.'
 )
 
 
-class Row(NamedTuple):
+@final
+@mypyc_attr(acyclic=True)
+class Row:
     """Entity keys and request fields of one prediction, as received."""
 
-    entities: Mapping[str, object]
-    request: Mapping[str, object]
+    def __init__(self, entities: dict[str, Any], request: dict[str, Any]) -> None:
+        self.entities: Final = entities
+        self.request: Final = request
 
 
 class Request(NamedTuple):
@@ -41,7 +44,7 @@ class Request(NamedTuple):
 
 
 def parse_json(
-    body: bytes, format_hint: str = _FORMAT_HINT, max_values: int = MAX_VALUES
+    body: bytes | bytearray, format_hint: str = _FORMAT_HINT, max_values: int = MAX_VALUES
 ) -> object:
     """Parses a JSON body. Raises TooLarge, or BadInput with the position and ``format_hint``."""
     check_json_size(body, max_values)
@@ -112,19 +115,17 @@ def _parse_rows(rows: object) -> tuple[Row, ...]:
     if type(rows) is not list or not rows:
         raise BadInput('"rows" must be a non-empty list', _FORMAT_HINT)
     _check_row_count(len(rows))
-    if {*map(type, rows)} == {dict} and {*map(tuple, rows)} == {_ROW_KEYS}:
-        entities, request = zip(*map(itemgetter(*_ROW_KEYS), rows), strict=True)
-        if {*map(type, entities), *map(type, request)} == {dict}:
-            return tuple(map(Row, entities, request))
-    return tuple(_parse_list_row(row) for row in rows)
+    return tuple([_parse_list_row(row) for row in rows])
 
 
 def _parse_list_row(row: object) -> Row:
-    if type(row) is not dict:
+    if not isinstance(row, dict):
         raise BadInput("a row must be a JSON object", _FORMAT_HINT)
-    if "horizons" in row:
-        raise BadInput('a row cannot have "horizons"', 'Move it to the top level, beside "rows".')
-    _reject_unknown_fields(row, _ROW_KEYS)
+    if len(row) != 2 or "entities" not in row or "request" not in row:
+        if "horizons" in row:
+            hint = 'Move it to the top level, beside "rows".'
+            raise BadInput('a row cannot have "horizons"', hint)
+        _reject_unknown_fields(row, _ROW_KEYS)
     return _parse_row(row)
 
 
@@ -132,14 +133,16 @@ def _parse_row(row: dict[str, object]) -> Row:
     return Row(_read_object(row, "entities"), _read_object(row, "request"))
 
 
-def _read_object(row: dict[str, object], name: str) -> Mapping[str, object]:
-    value = row.get(name, _EMPTY_OBJECT)
-    if not isinstance(value, dict):
+def _read_object(row: dict[str, object], name: str) -> dict[str, Any]:
+    value = row.get(name)
+    if isinstance(value, dict):
+        return value
+    if name in row:
         raise BadInput(f'"{name}" must be a JSON object', _FORMAT_HINT)
-    return value
+    return {}
 
 
-def _reject_unknown_fields(fields: dict[str, object], allowed_names: tuple[str, ...]) -> None:
+def _reject_unknown_fields(fields: dict[Any, Any], allowed_names: tuple[str, ...]) -> None:
     for name in fields:
         if name not in allowed_names:
             raise BadInput(f"unknown field {name!r}", suggest_names(name, allowed_names))

@@ -1,8 +1,8 @@
-"""Type checks for request values."""
+"""The types of request values, their conversions and their errors."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
@@ -48,43 +48,11 @@ class Field:
     alternative: str = ""
     """An extra hint for requests that lack this field."""
 
-    def program(self) -> tuple[object, ...]:
-        """Describes the field to csrc/requests.h."""
-        return self.name, _PLAIN_TYPES.get(self.dtype), self.kinds, self.convert, self.is_optional
-
 
 def compile_field(name: str, dtype: str, *, is_optional: bool = False) -> Field:
     """Builds the validator for a field. ``null`` is valid for every type."""
     kinds, convert = _type_rule(dtype)
     return Field(name, dtype, frozenset({*kinds, type(None)}), convert, is_optional)
-
-
-def read_fields(
-    fields: Sequence[Field], row: Mapping[str, object], label: str
-) -> dict[str, object]:
-    """Returns the expected fields of ``row``. Raises BadInput for the first invalid one.
-
-    ``label`` is the term for a field in messages, such as ``entity key``.
-    """
-    values: dict[str, object] = {}
-    for spec in fields:
-        try:
-            value = row[spec.name]
-        except KeyError:
-            if not spec.is_optional:
-                raise _missing_field_error(spec, row, label) from None
-            value, row = None, {**row, spec.name: None}
-        if type(value) not in spec.kinds:
-            # pandas uses NaN for missing values of any type
-            value = convert_whole_number(value, spec.dtype) if value == value else None
-            if type(value) not in spec.kinds:
-                raise _wrong_type_error(spec, value, label)
-        if spec.convert is not None and value is not None:
-            value = _convert(spec, value, label)
-        values[spec.name] = value
-    if len(row) != len(values):
-        raise _unknown_field_error(fields, row, label)
-    return values
 
 
 def parse_time(text: object, label: str = "time") -> int:
@@ -177,18 +145,11 @@ _SCALAR_RULES: dict[str, tuple[tuple[type, ...], ValueConverter | None]] = {
 }
 
 
-_PLAIN_TYPES = {"str": str, "bool": bool, "int": int, "float": float}
-"""The JSON types of values that need no conversion."""
-
-
-def _convert(spec: Field, value: object, label: str) -> object:
-    assert spec.convert is not None
-    try:
-        return spec.convert(value)
-    except (BadInput, OverflowError) as error:
-        reason = error.what if isinstance(error, BadInput) else str(error)
-        hint = (error.hint if isinstance(error, BadInput) else "") or _type_hint(spec)
-        raise BadInput(f"{label} {spec.name!r}: {reason}", hint) from None
+def conversion_error(spec: Field, error: BadInput | OverflowError, label: str) -> BadInput:
+    """Returns the error for a value of the right type that ``spec.convert`` refuses."""
+    reason = error.what if isinstance(error, BadInput) else str(error)
+    hint = (error.hint if isinstance(error, BadInput) else "") or _type_hint(spec)
+    return BadInput(f"{label} {spec.name!r}: {reason}", hint)
 
 
 def _type_hint(spec: Field) -> str:
@@ -200,14 +161,16 @@ def _json_type_name(value: object) -> str:
     return _JSON_TYPE_NAMES.get(type(value), type(value).__name__)
 
 
-def _wrong_type_error(spec: Field, value: object, label: str) -> BadInput:
+def wrong_type_error(spec: Field, value: object, label: str) -> BadInput:
+    """Returns the error for a value whose JSON type does not fit."""
     if spec.dtype == "int" and isinstance(value, float) and abs(value) >= INT64_LIMIT:
         # The JSON parser turns such integers into floats.
         return BadInput(f"{label} {spec.name!r} exceeds 64 bits", _type_hint(spec))
     return BadInput(f"{label} {spec.name!r} is {_json_type_name(value)}", _type_hint(spec))
 
 
-def _missing_field_error(spec: Field, row: Mapping[str, object], label: str) -> BadInput:
+def missing_field_error(spec: Field, row: Mapping[str, object], label: str) -> BadInput:
+    """Returns the error for a row that lacks a required field."""
     names = list(row) if len(row) <= _MAX_CANDIDATES else []
     matches = close_matches(spec.name, names, 1)
     suggestion = f" The request has {matches[0]!r} instead." if matches else ""
@@ -215,9 +178,8 @@ def _missing_field_error(spec: Field, row: Mapping[str, object], label: str) -> 
     return BadInput(f"{label} {spec.name!r} is missing", _type_hint(spec) + suggestion)
 
 
-def _unknown_field_error(
-    fields: Sequence[Field], row: Mapping[str, object], label: str
-) -> BadInput:
+def unknown_field_error(fields: Sequence[Field], row: Iterable[str], label: str) -> BadInput:
+    """Returns the error for the first name in a row that is none of the fields."""
     field_names = [spec.name for spec in fields]
     name = next(name for name in row if name not in field_names)
     return BadInput(f"unknown {label} {name!r}", suggest_names(name, field_names))

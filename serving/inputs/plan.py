@@ -7,22 +7,20 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-from tondo.features.compiled import native
 from tondo.features.definitions.grid import Grid
 from tondo.features.definitions.horizon import FORECAST_TIME, HORIZON_FIELD
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput
 from tondo.features.online.served import Served
-from tondo.serving.inputs.body import MAX_ROWS, Request, Row, read_request
+from tondo.serving.inputs.body import Request, Row, read_request
 from tondo.serving.inputs.fields import (
     Field,
     compile_field,
     format_rfc3339,
-    parse_time,
-    read_fields,
 )
 from tondo.serving.inputs.forecasts import ForecastTimes
+from tondo.serving.inputs.rows import RowReader
 from tondo.serving.results import ServedPosition, ServedProvenance
 
 
@@ -48,34 +46,24 @@ class RequestShape:
     filled: tuple[str, ...] = ()
     forecast: ForecastTimes | None = field(default=None, compare=False)
     grid: Grid | None = None
-    _program: tuple[object, ...] = field(init=False, compare=False, repr=False)
+    _reader: RowReader = field(init=False, compare=False, repr=False)
 
     def __post_init__(self) -> None:
-        keys, fields = (tuple(map(Field.program, each)) for each in (self.keys, self.fields))
-        shared = tuple(key.name for key in self.shared if key.dtype in ("str", "int"))
-        object.__setattr__(self, "_program", (keys, fields, shared, MAX_ROWS))
+        object.__setattr__(self, "_reader", RowReader(self.keys, self.fields, self.shared))
 
     def read(self, body: object, now: int) -> tuple[list[dict[str, object]], int]:
         """Returns the checked rows and the query time of a JSON body or a ``Request``."""
-        if self.forecast:
-            request = read_request(body)
-            rows, time = self.rows(request), self.time(request, now)
-            self.forecast.fill(rows, time)
-            return rows, time
-        if type(body) is dict and native and (rows := native.request_rows(self._program, body)):
-            if "at" not in body:
-                return rows, now
-            if self.replay:
-                return rows, parse_time(body["at"], '"at"')
         request = read_request(body)
-        return self.rows(request), self.time(request, now)
+        rows, time = self.rows(request), self.time(request, now)
+        if self.forecast:
+            self.forecast.fill(rows, time)
+        return rows, time
 
     def rows(self, request: Request) -> list[dict[str, object]]:
         """Checks the keys and request fields of every row, and merges them."""
         if request.k:
             self._check_recommendation(request.rows[0])
-        rows = native and native.request_rows(self._program, request.rows)
-        return rows or [self._validate_row(row) for row in request.rows]
+        return self._reader.read(request.rows)
 
     def time(self, request: Request, now: int) -> int:
         """Returns the as-of timestamp. Only replay services allow a request to set it."""
@@ -115,28 +103,6 @@ class RequestShape:
                     f'a request with "k" cannot have {name!r}, which the candidates provide',
                     f'Remove {name!r} to get the best items, or "k" to score your own.',
                 )
-
-    def _validate_row(self, row: Row) -> dict[str, object]:
-        # Callers need not change when a new version also looks a request field up as a key.
-        keys = {key.name: row.request[key.name] for key in self.shared if key.name in row.request}
-        merged_row = read_fields(self.keys, {**keys, **row.entities}, "entity key")
-        request = self._drop_repeated_keys(row.request, merged_row) if self.shared else row.request
-        merged_row.update(read_fields(self.fields, request, "request field"))
-        return merged_row
-
-    def _drop_repeated_keys(
-        self, request: Mapping[str, object], keys: Mapping[str, object]
-    ) -> Mapping[str, object]:
-        """Drops fields that repeat an entity key. Raises BadInput if the values conflict."""
-        repeated_keys = [key for key in self.shared if key.name in request]
-        values = {key.name: request[key.name] for key in repeated_keys}
-        for name, value in read_fields(repeated_keys, values, "request field").items():
-            if value != keys[name]:
-                raise BadInput(
-                    f"{name!r} has conflicting values as an entity key and as a request field",
-                    'Send it only once, in "entities".',
-                )
-        return {name: value for name, value in request.items() if name not in values}
 
 
 def request_shape(plan: ServicePlan) -> RequestShape:

@@ -12,15 +12,8 @@ import numpy as np
 import orjson
 import pyarrow as pa
 
-from tondo.features.online.blocks import (
-    IS_BOOL,
-    IS_FLOAT,
-    IS_INT,
-    IS_NONE,
-    IS_OBJECT,
-    PACKED_VALUE,
-    STATES,
-)
+from tondo.features.algebra.rows import IS_BOOL, IS_FLOAT, IS_INT, IS_NONE, IS_OBJECT, STATES
+from tondo.features.online.blocks import PACKED_VALUE
 from tondo.features.system.idle_work import IdleWorker
 from tondo.features.values.dtypes import to_arrow
 from tondo.serving.inputs.plan import serialize_position

@@ -8,11 +8,11 @@ from dataclasses import replace
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.compiled import native
+from tondo.features.algebra.rows import IS_FLOAT, IS_INT, unpack_values, with_own_objects
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.language.columns import NUMPY_DTYPES, MaskedColumn, from_array, storage_type
 from tondo.features.language.compile_columns import compile_masked
-from tondo.features.online.blocks import IS_FLOAT, IS_INT, PACKED_VALUE, ServedBlock
+from tondo.features.online.blocks import PACKED_VALUE, ServedBlock
 from tondo.features.online.served import Served
 from tondo.training.package.arrays import Ints
 from tondo.training.package.candidates.plan import CandidatePlan
@@ -58,7 +58,7 @@ class PairLayout:
             return [self._ranker_row(served[row]) for row in rows]
         data, objects = _bytes(served).take(numbers, 0)[:, :width].tobytes(), served.objects
         if objects:  # those of other rows must not reach the log
-            data, objects = native.block_part(data, objects)
+            data, objects = with_own_objects(data, objects)
         positions = [*map(served.positions.__getitem__, rows)]
         if roles != served.roles:
             positions = [each[: len(roles)] for each in positions]
@@ -89,5 +89,5 @@ def _column(served: Sequence[Served], index: int, dtype: str) -> MaskedColumn:
     if dtype in _PACKED_TYPES and types.count(_PACKED_TYPES[dtype]) == count:
         numbers = np.ndarray(count, NUMPY_DTYPES[dtype], served.data, start + 1, (stride,))
         return MaskedColumn(numbers.copy(), none := np.zeros(count, bool), none)
-    values = native.block_values(_bytes(served)[:, index].tobytes(), served.objects)
+    values = unpack_values(_bytes(served)[:, index].tobytes(), served.objects)
     return from_array(pa.array(values, storage_type(dtype)), dtype)

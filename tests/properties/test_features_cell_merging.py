@@ -1,16 +1,14 @@
-"""Merging tail cells, in C or Python, gives the bytes of one state that received every event."""
+"""Merging tail cells gives the bytes of one state that received every event."""
 
 import random
 
 import pytest
 
 from tests.support.features.engines import state_of
-from tests.support.features.native_merging import RETRACTABLE, SUPPORTED, random_event
+from tests.support.features.merged_views import ALL_KINDS, RETRACTABLE, random_event
 from tondo.features.algebra.cell_merging import CellMerger
 from tondo.features.batch.view_test import events_table
-from tondo.features.compiled import native
-
-pytestmark = pytest.mark.skipif(native is None, reason="the C module was not compiled")
+from tondo.features.errors import DamagedData
 
 
 def pack(algebra, rows, cut):
@@ -22,7 +20,7 @@ def pack(algebra, rows, cut):
 @pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(6))
 def test_merged_cells_are_exact(seed):
-    rng, algebra = random.Random(seed), RETRACTABLE if seed % 3 == 2 else SUPPORTED
+    rng, algebra = random.Random(seed), RETRACTABLE if seed % 3 == 2 else ALL_KINDS
     is_ordinary, rows, cut = seed % 2 == 0, [], -9_000
     cell = pack(algebra, rows, cut)
     for _ in range(10):
@@ -34,11 +32,12 @@ def test_merged_cells_are_exact(seed):
         rows += new_rows
         merger, cells = CellMerger(algebra.slots, cut), (cell, pack(algebra, new_rows, cut))
         cell = pack(algebra, rows, cut)
-        assert merger._merge_in_python(*cells) == cell
-        assert merger._merge_in_c(*cells) in ([cell] if is_ordinary else [cell, None])
+        assert merger.merge(*cells) == cell
 
 
-def test_truncated_cells_are_left_to_python():
-    rng, merger = random.Random(0), CellMerger(SUPPORTED.slots, 1)
-    cell = pack(SUPPORTED, [random_event(rng, 0) for _ in range(4)], 1)
-    assert not any(merger._merge_in_c(cell[:size], cell) for size in range(0, len(cell), 7))
+def test_truncated_cells_are_reported():
+    rng, merger = random.Random(0), CellMerger(ALL_KINDS.slots, 1)
+    cell = pack(ALL_KINDS, [random_event(rng, 0) for _ in range(4)], 1)
+    for size in range(0, len(cell), 7):
+        with pytest.raises(DamagedData):
+            merger.merge(cell[:size], cell)

@@ -21,6 +21,7 @@ from tests.support.features.engines import (
 )
 from tests.support.features.history import plain, same
 from tests.support.features.oracle import answer
+from tests.support.features.values import aggregate
 from tondo.features import (
     Entity,
     FeatureView,
@@ -28,16 +29,16 @@ from tondo.features import (
     approx_quantiles,
     col,
 )
-from tondo.features.algebra.finishing import GroupReader
-from tondo.features.algebra.state import EntityState, OpenCell
-from tondo.features.algebra.values import aggregate
+from tondo.features.algebra.cells import OpenCell
+from tondo.features.algebra.finishing import WindowReader
+from tondo.features.algebra.rows import ValueWriter
+from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra, valid_events
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.keys import key_bytes
-from tondo.features.values.windows import window_start
 
 
 @given(
@@ -104,42 +105,32 @@ def test_tail_and_head_give_what_the_oracle_gives(
         head.add(row)
     head.settle(head.newest + 1)
     packed = [(tail.pack(), len(rest) < len(mine)), (head.pack_head(), bool(rest))]
-    cells = [OpenCell(algebra.slots, cell) for cell, known in packed if known]
+    cells = [cell for cell, known in packed if known]
     q = max([cut, *(row.order[1] + 1 for row in rest)]) + later
     found = dict(
         zip(
             (s.name for s in algebra.slots),
-            aggregate(list(enumerate(algebra.slots)), cells, q, made.ttl),
+            aggregate(algebra.slots, cells, q, made.ttl),
             strict=True,
         )
     )
     expected = answer(plan, rows, ("p", 0), q)
     for name, value in found.items():
         assert agrees(value, expected[name], bool(cells)), (name, value, expected[name])
-    if cells and not any(cell.waiting for cell in cells):
-        assert repr(in_one_step(cells, q, made.ttl)) == repr([tuple(v) for v in found.values()])
-        assert repr(in_one_step(cells[::-1], q, made.ttl, 2)) == repr(
-            [tuple(v) for v in list(found.values())[::2]]
-        )
+    for step in (1, 2):
+        together = read_together(algebra.slots.storage, cells[::-1], q, made.ttl, step)
+        assert repr(together) == repr([tuple(v) for v in list(found.values())[::step]])
 
 
-def in_one_step(
-    cells: list[OpenCell], q: int, ttl: int | None, each: int = 1
-) -> list[tuple[Any, str]]:
+def read_together(storage, cells: list[bytes], q: int, ttl: int | None, step: int) -> list[Any]:
     """Each aggregation, or each second one, as a request reads it."""
-    slots, found = cells[0].slots, {}
-    for number, group in enumerate(slots.groups):
-        members = [i for i in range(0, len(slots), each) if slots.places[i][0] == number]
-        if members:
-            reader = GroupReader(slots, members)
-            if group.window:
-                start = window_start(q, reader.window, reader.hop)
-                values = reader.read_window(cells, start)
-            else:
-                values, until = reader.read_unwindowed(cells, q, ttl)
-                assert q < until
-            found.update(zip(reader.members, values, strict=True))
-    return [tuple(found[index]) for index in sorted(found)]
+    found, opened = {}, [OpenCell(storage, cell) for cell in cells]
+    for group in storage.groups:
+        if slots := [slot for slot in storage.slots[::step] if slot.group is group]:
+            WindowReader(slots, ttl).read(opened, q, out := ValueWriter())
+            assert out.begins <= q < out.ends
+            found.update(zip((slot.index for slot in slots), out.row().values(), strict=True))
+    return [found[index] for index in sorted(found)]
 
 
 @given(rows=events(), shuffled=st.randoms(use_true_random=False), options=OPTIONS)

@@ -16,7 +16,7 @@ import tondo.features as f
 from tests.support.features import engines, stream_scripts
 from tests.support.features.history import plain, same
 from tests.support.features.oracle import answer
-from tondo.features.algebra.values import Value
+from tests.support.features.values import Value
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ViewPlan

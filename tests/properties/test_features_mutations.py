@@ -12,11 +12,10 @@ from hypothesis import strategies as st
 from tests.support.features.engines import FLOATS, agrees, state_of
 from tests.support.features.history import plain, same
 from tests.support.features.oracle import answer
+from tests.support.features.values import aggregate
 from tondo.features import Entity, FeatureView, Source, col, count, last, mean, ref
 from tondo.features import max as greatest
 from tondo.features import sum as total
-from tondo.features.algebra.state import OpenCell
-from tondo.features.algebra.values import aggregate
 from tondo.features.algebra.view import ViewAlgebra, valid_events
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.batch.view_test import events_table
@@ -100,9 +99,9 @@ def test_a_stream_takes_back_what_the_tail_has(
     for part in parts:
         state, other = state_of(algebra, part), state_of(algebra, data.draw(st.permutations(part)))
         assert state.pack() == other.pack()
-        cells += [OpenCell(algebra.slots, state.pack())] if part else []
+        cells += [state.pack()] if part else []
     q = max([cut, *(row.order[1] + 1 for row in mine)]) + later
-    found = aggregate(list(enumerate(algebra.slots)), cells, q, None)
+    found = aggregate(algebra.slots, cells, q, None)
     expected = answer(PLAN, rows, ("a",), q)
     for slot, value in zip(algebra.slots, found, strict=True):
         assert agrees(value, expected[slot.name], bool(cells)), (slot.name, value)

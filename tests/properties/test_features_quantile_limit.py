@@ -13,17 +13,16 @@ import pytest
 import tondo.features as f
 from tests.support.features import engines, stream_scripts
 from tests.support.features.history import plain, same
-from tests.support.features.native_merging import random_event
+from tests.support.features.merged_views import random_event
 from tests.support.features.oracle import answer
 from tests.support.features.staged_tail import reference_cells
+from tests.support.features.values import Value
 from tondo.features.algebra.cell_merging import CellMerger
 from tondo.features.algebra.state import EntityState
-from tondo.features.algebra.values import Value
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.batch.view_test import events_table
-from tondo.features.compiled import native
 from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.reader import FeatureReader
 from tondo.features.values.dtypes import to_arrow
@@ -93,8 +92,7 @@ def test_splitting_does_not_change_the_bytes(pool: str, split: int, size: int) -
     state.settle(END)
     assert state.pack() == cell
     old, new = (reference_cells(VIEW, block, END)[0][1] for block in blocks)
-    assert merger._merge_in_python(old, new) == cell
-    assert not native or merger._merge_in_c(old, new) == cell
+    assert merger.merge(old, new) == cell
 
 
 @pytest.mark.sampled

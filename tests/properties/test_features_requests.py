@@ -16,11 +16,10 @@ import tondo.features as f
 from tests.support.features import engines, stream_scripts
 from tests.support.features.entries import entry_of
 from tests.support.features.history import plain, same
-from tests.support.features.native_merging import random_event
+from tests.support.features.merged_views import random_event
 from tests.support.features.oracle import answer
-from tondo.features.algebra.state import OpenCell
-from tondo.features.algebra.values import Value
-from tondo.features.algebra.view import ViewAlgebra, valid_events
+from tests.support.features.values import Value
+from tondo.features.algebra.view import valid_events
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.batch.view_test import events_table
 from tondo.features.offline.join import join_local
@@ -86,7 +85,7 @@ def check_reader(plan, rows, requests, cut):
     rows = [row for row in rows if row["known"] is not None and row["known"] < cut]
     events = valid_events(events_table(view.source, rows), view.source)
     tail = dict(tail_cells(view, events, cut)).get(key_bytes(("p", 0)))
-    cells = () if tail is None else (OpenCell(ViewAlgebra(view).slots, tail),)
+    cells = () if tail is None else (tail,)
     entry = entry_of(cells, reader)
     for i, request in enumerate(requests):
         q, request = cut + i * i * 300, request | {"a": "p", "b": 0}

@@ -16,19 +16,18 @@ from hypothesis import strategies as st
 import tondo.features as f
 from tests.support.features import engines, stream_scripts
 from tests.support.features.history import plain, same
-from tests.support.features.native_merging import random_event
+from tests.support.features.merged_views import random_event
 from tests.support.features.oracle import answer
 from tests.support.features.staged_tail import reference_cells
+from tests.support.features.values import Value
 from tondo.features.algebra.cell_merging import CellMerger
 from tondo.features.algebra.state import EntityState
-from tondo.features.algebra.values import Value
 from tondo.features.algebra.view import ViewAlgebra, valid_events
 from tondo.features.batch import groups
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.batch.map_reductions import extract_reductions
 from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.batch.view_test import events_table
-from tondo.features.compiled import native
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.reader import FeatureReader
@@ -193,7 +192,7 @@ def test_merged_cells_equal_the_cell_of_all_events(rotation: int, count: int | N
         for part in (rows[:10], rows[10:], rows)
     )
     merger = CellMerger(ViewAlgebra(view).slots, 1)
-    assert (merger._merge_in_c if count and native else merger.merge)(old, new) == both
+    assert merger.merge(old, new) == both
 
 
 @pytest.mark.thorough

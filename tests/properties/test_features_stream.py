@@ -24,9 +24,8 @@ from tests.support.features.stream_scripts import (
     source,
     world,
 )
+from tests.support.features.values import aggregate
 from tondo.features import FeatureView, Source
-from tondo.features.algebra.state import OpenCell
-from tondo.features.algebra.values import aggregate
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.batch.view_test import events_table
@@ -88,10 +87,10 @@ def check_online(
         return
     algebra = ViewAlgebra(view)
     blobs = [blob for blob in (answer_.tail, *answer_.heads) if blob is not None]
-    cells = [OpenCell(algebra.slots, blob) for blob in blobs]
+    cells = blobs
     plan = ViewPlan.from_view(view.name, view, ("k",), tuple(view.features))
     expected = answer(plan, rows, (name,), q)
-    values = aggregate(list(enumerate(algebra.slots)), cells, q, view.ttl)
+    values = aggregate(algebra.slots, cells, q, view.ttl)
     spine = pa.table({"k": pa.array([name]), AS_OF_COLUMN: pa.array([q], to_arrow("time"))})
     kernel = features_as_of(plan, events_table(view.source, _columns(view, rows)), spine)
     states = {"absent", "empty"} if cells else {"absent"}

@@ -21,10 +21,9 @@ from tests.support.features.stream_scripts import (
     source,
     world,
 )
+from tests.support.features.values import aggregate
 from tondo.features import Entity, FeatureView, Source, col, count, hours, last
 from tondo.features import sum as total
-from tondo.features.algebra.state import OpenCell
-from tondo.features.algebra.values import aggregate
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.errors import Conflict
 from tondo.features.offline.lake import OFFSET_COLUMN, source_table_spec
@@ -173,8 +172,8 @@ def values(found: World, q: int) -> tuple[Any, ...]:
     algebra = ViewAlgebra(EDGE_VIEW)
     (known,) = found.store.read([(view_id(EDGE_VIEW), key_bytes(["p"]) or b"")], q)
     blobs = [blob for blob in (known.tail, *known.heads) if blob is not None]
-    opened = [OpenCell(algebra.slots, blob) for blob in blobs]
-    told = aggregate(list(enumerate(algebra.slots)), opened, q, None)
+    opened = blobs
+    told = aggregate(algebra.slots, opened, q, None)
     return tuple(value.value for value in told)
 
 

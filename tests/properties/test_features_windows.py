@@ -17,23 +17,20 @@ from tests.support.features import engines, stream_scripts
 from tests.support.features.engines import state_of
 from tests.support.features.entries import entry_of
 from tests.support.features.history import plain, same
-from tests.support.features.native_merging import RETRACTABLE, SUPPORTED, random_event
+from tests.support.features.merged_views import ALL_KINDS, RETRACTABLE, random_event
 from tests.support.features.oracle import answer
+from tests.support.features.values import Value
 from tondo.features.algebra.cell_merging import CellMerger
-from tondo.features.algebra.state import EntityState, OpenCell
-from tondo.features.algebra.values import Value
+from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.event_windows import keep_newest
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.batch.queries import Intervals
 from tondo.features.batch.view_test import events_table
-from tondo.features.compiled import native
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.durations import Duration
 from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.reads.views import ViewReader
-from tondo.features.stream import state_merging
-from tondo.features.stream.first_states import FirstStates
 from tondo.features.stream.shared_tiles import SharedTiles
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.keys import key_bytes
@@ -128,7 +125,7 @@ def test_simultaneous_and_late_events_match_oracle(seed):
     head_rows = algebra.rows(events_table(view.source, [r for r in rows if r["known"] >= cut]))
     head = state_of(algebra, [row for row in head_rows if row.key == key])
     head.settle(head.newest + 1)
-    cells = tuple(OpenCell(algebra.slots, cell) for cell in (dict(tails)[key], head.pack_head()))
+    cells = dict(tails)[key], head.pack_head()
     reader = ViewReader(plan_of(view))
     entry = entry_of(cells, reader)
     queries = [7_501, 7_999, 8_000, 8_299, 8_300, 8_500, 8_700, 8_699, 12_500, 17_000, 28_000]
@@ -152,7 +149,7 @@ def test_shortcuts_for_numbers_match_oracle(seed):
         ]
         event_rows, cut = [*algebra.rows(events_table(view.source, rows))], rng.randrange(13)
         states = state_of(algebra, event_rows[:cut]), state_of(algebra, event_rows[cut:])
-        cells = tuple(OpenCell(algebra.slots, state.pack()) for state in states)
+        cells = tuple(state.pack() for state in states)
         check_reader(view, reader, entry_of(cells, reader), rows, ("p", 0), [13])
 
 
@@ -183,16 +180,15 @@ def test_stream_and_materialization_match_oracle(source, script, files, delays):
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("seed", [1, 2, 4, 7, 8, 9, 12])
-def test_all_writers_produce_the_same_bytes(seed, monkeypatch):
-    monkeypatch.setattr(state_merging, "_MIN_ENTITIES", 1)
+def test_all_writers_produce_the_same_bytes(seed):
     if seed < 8:
         view = sampled_view(seed)
     elif seed < 12:
-        view = with_windows(SUPPORTED.view, [slot.spec for slot in SUPPORTED.slots][seed % 4 :: 6])
+        view = with_windows(ALL_KINDS.view, [slot.spec for slot in ALL_KINDS.slots][seed % 4 :: 6])
     else:
         view = with_windows(RETRACTABLE.view, RETRACTABLE.view.aggregations.values())
     rng, algebra, key = random.Random(seed), ViewAlgebra(view), key_bytes(("p", 0))
-    slots, shared_tiles, must_use_c = algebra.slots, SharedTiles(algebra), seed >= 8 and native
+    slots, shared_tiles = algebra.slots, SharedTiles(algebra)
     rows, now, head = [], -9_000, EntityState(slots)
     tail = head.pack()
 
@@ -203,26 +199,21 @@ def test_all_writers_produce_the_same_bytes(seed, monkeypatch):
         return state
 
     for _ in range(9):
-        now += rng.choice([1, 999, 1_000, 2_000, 6_000] + [0] * (not must_use_c))
-        block = random_events(rng, now, 0 if must_use_c else 0.05)
+        now += rng.choice([0, 1, 999, 1_000, 2_000, 6_000])
+        block = random_events(rng, now, 0.05)
         block[0]["a"] = "p"
         rows += block
         expected, new = reference(rows), reference(block)
         merger, old_tail, tail = CellMerger(slots, now + 1), tail, expected.pack()
         assert dict(tail_cells(view, events_table(view.source, rows), now + 1))[key] == tail
-        assert merger._merge_in_python(old_tail, new.pack()) == tail
-        assert (merger._merge_in_c if must_use_c else merger.merge)(old_tail, new.pack()) == tail
+        assert merger.merge(old_tail, new.pack()) == tail
 
         updates = shared_tiles.updates(events_table(view.source, block))
-        assert FirstStates(slots, updates).by_key.get(key) in (None, (new.pack_head(), new.dump()))
-        merged = state_merging.StateMerger(slots, updates).merge({key: head.dump()})
         if rng.random() < 0.2:
             head = EntityState.load(slots, head.dump())
         updates.apply_to({key: head, key_bytes(("q", 0)): EntityState(slots)})
         head.settle(now + 1)
         assert (head.pack_head(), head.dump()) == (expected.pack_head(), expected.dump())
-        if must_use_c or merged:
-            assert merged[key] == (expected.pack_head(), expected.dump())
 
 
 @given(st.lists(st.lists(st.integers(0, 20), max_size=30), max_size=3), st.integers(0, 8))

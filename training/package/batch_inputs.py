@@ -6,7 +6,8 @@ from collections.abc import Callable, Mapping, Sequence
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.language.expressions import Call, Col
-from tondo.features.online.blocks import BlockColumn, ServedBlock
+from tondo.features.online.block_matrix import BlockColumn
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.values.dtypes import DType
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.columns import (
@@ -50,11 +51,12 @@ def _block_column(column: MatrixColumn, types: Mapping[str, DType]) -> BlockColu
         case Call("length", (Col(name),)) if types[name] in (*LIST_DTYPES, STRING_LIST_DTYPE):
             return BlockColumn([*types].index(name), is_count=True)
         case Col(name) if column.length != 0 and not column.expands_text:
-            copy = BlockColumn([*types].index(name), column.length or 1)
+            index, length = [*types].index(name), column.length or 1
             if column.categories is not None:
                 codes = codebook(column)
-                return copy._replace(codes=codes, unknown=unknown_code(codes))
-            return copy if types[name] in (*NUMERIC_DTYPES, *LIST_DTYPES) else None
+                return BlockColumn(index, length, codes=codes, unknown=unknown_code(codes))
+            if types[name] in (*NUMERIC_DTYPES, *LIST_DTYPES):
+                return BlockColumn(index, length)
     return None
 
 

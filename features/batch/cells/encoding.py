@@ -148,7 +148,8 @@ def _encode_huge_integers(digit_sums: Sequence[Ints], exponent: int | None) -> E
     encoded = []
     for total in totals:
         out = BinaryWriter()
-        out.integers(*((total,) if exponent is None else normalize(total, exponent)))
+        for number in (total,) if exponent is None else normalize(total, exponent):
+            out.integer(number)
         encoded.append(out.done())
     return pa.array(encoded, _BYTES)
 

@@ -1,8 +1,7 @@
-"""Assembles encoded partials into tail cells, in the layout that ``algebra.state`` defines."""
+"""Assembles encoded partials into tail cells, in the layout that ``algebra.cells`` defines."""
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Mapping
 from dataclasses import dataclass
 
@@ -10,8 +9,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.compiled import AggregationGroup, AggregationInput, Slots
-from tondo.features.algebra.state import FORMAT, NEVER, pack_hops
+from tondo.features.algebra.cells import FORMAT, NEVER, header_prefix, header_size, pack_hops
+from tondo.features.algebra.compiled import AggregationInput, Slots
+from tondo.features.algebra.storage import Group
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.cells.encoding import (
     Encoded,
@@ -60,13 +60,13 @@ class SortedEvents:
 
 def earliest_reachable_time(slots: Slots, cut: int) -> int:
     """Returns the earliest event time (µs) that any aggregation reads at or after ``cut``."""
-    return min((_group_start(group, cut) for group in slots.groups), default=NEVER)
+    return min((_group_start(group, cut) for group in slots.storage.groups), default=NEVER)
 
 
 @shared_calls()
 def pack_cells(algebra: ViewAlgebra, events: SortedEvents, cut: int) -> list[bytes]:
     """Returns each entity's cell as of ``cut`` (µs). No event may still be in the future."""
-    groups = algebra.slots.groups
+    groups = algebra.slots.storage.groups
     starts = [_group_start(group, cut) for group in groups]
     events_by_start = {start: events.since(start) for start in set(starts)}
     blocks = [
@@ -74,19 +74,19 @@ def pack_cells(algebra: ViewAlgebra, events: SortedEvents, cut: int) -> list[byt
         for group, start in zip(groups, starts, strict=True)
     ]
     blocks.append(encode_integers(np.zeros(events.entity_count, np.int64)))  # no future events
-    header = [struct.pack("<BH", FORMAT, len(blocks))]
-    offsets = np.full(events.entity_count, algebra.slots.header.size)
+    header = [header_prefix(FORMAT, len(blocks))]
+    offsets = np.full(events.entity_count, header_size(len(blocks)))
     for block in blocks:
         header.append(encode_fixed(offsets, "<u4"))
         offsets += byte_lengths(block)
     return list(concatenate(*header, *blocks).to_numpy(zero_copy_only=False))
 
 
-def _group_start(group: AggregationGroup, cut: int) -> int:
-    return NEVER if group.hop is None else max(NEVER, group.oldest_hop(cut))
+def _group_start(group: Group, cut: int) -> int:
+    return max(NEVER, group.oldest_hop(cut)) if group.hop else NEVER
 
 
-def _pack_group(algebra: ViewAlgebra, group: AggregationGroup, events: SortedEvents) -> Encoded:
+def _pack_group(algebra: ViewAlgebra, group: Group, events: SortedEvents) -> Encoded:
     slots = [algebra.slots[index] for index in group.members]
     spec = slots[0].spec
     if spec.event_count and calls_python(*spec.expressions()):
@@ -96,9 +96,9 @@ def _pack_group(algebra: ViewAlgebra, group: AggregationGroup, events: SortedEve
     member_inputs = [slot.take(events.columns, len(events.times)) for slot in slots]
     rows = np.flatnonzero(np.any([_creates_tile(inputs) for inputs in member_inputs], axis=0))
     if not len(rows):
-        empty_block = b"" if group.hop is None else pack_hops([], [])
+        empty_block = pack_hops([], []) if group.hop else b""
         return pa.repeat(pa.scalar(empty_block, pa.large_binary()), events.entity_count)
-    hops = np.zeros_like(rows) if group.hop is None else floor_to_hop(events.times[rows], group.hop)
+    hops = floor_to_hop(events.times[rows], group.hop) if group.hop else np.zeros_like(rows)
     hop_starts = run_starts(events.entities[rows], hops)
     entities = events.entities[rows[hop_starts]]
     hop_counts = np.bincount(entities, minlength=events.entity_count)
@@ -113,7 +113,7 @@ def _pack_group(algebra: ViewAlgebra, group: AggregationGroup, events: SortedEve
             for slot, inputs in zip(slots, member_inputs, strict=True)
         )
     )
-    if group.hop is not None:
+    if group.hop:
         return _pack_hops(hops[hop_starts], partials, entities, hop_counts)
     newest_times = (
         _encode_newest_times(inputs, events.times, suffixes) for inputs in member_inputs
@@ -122,9 +122,9 @@ def _pack_group(algebra: ViewAlgebra, group: AggregationGroup, events: SortedEve
 
 
 def _encode_segments(
-    algebra: ViewAlgebra, group: AggregationGroup, events: SortedEvents, hop_starts: Ints
+    algebra: ViewAlgebra, group: Group, events: SortedEvents, hop_starts: Ints
 ) -> Encoded:
-    """Returns each hop's prefix entry and suffix entry, in turn (see ``algebra.segments``)."""
+    """Returns each hop's prefix entry and suffix entry, in turn (see ``algebra.cells``)."""
     size = len(events.times)
 
     def encode(columns: Mapping[str, pa.Array], ranges: Suffixes, is_reversed: bool) -> Encoded:

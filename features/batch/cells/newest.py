@@ -7,8 +7,8 @@ from collections.abc import Mapping
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.algebra.bytes import encode_integer
 from tondo.features.algebra.compiled import AggregationInput, CompiledAggregation, to_plain_list
-from tondo.features.algebra.encoders import encode_integer
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.cells.encoding import (
     Encoded,

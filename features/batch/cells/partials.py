@@ -15,12 +15,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.bytes import BinaryWriter
+from tondo.features.algebra.bytes import BinaryWriter, encode_integer
 from tondo.features.algebra.collections import Distinct, ValueHistogram
 from tondo.features.algebra.compiled import AggregationInput, CompiledAggregation, to_input_values
 from tondo.features.algebra.decay import Decayed
-from tondo.features.algebra.encoders import encode_integer
-from tondo.features.algebra.exact import Floats
 from tondo.features.algebra.kinds import Count, FirstLast, FloatSum, IntSum, MinMax, Variance
 from tondo.features.algebra.lists import to_sortable_array
 from tondo.features.algebra.moments import Moments, ProductSums
@@ -30,7 +28,6 @@ from tondo.features.algebra.ranking import (
     MAX_ROUNDED_VALUES,
     Mode,
     Quantile,
-    round_numbers,
 )
 from tondo.features.algebra.view import event_sort_keys, to_micros_array
 from tondo.features.batch.cells.encoding import (
@@ -44,9 +41,10 @@ from tondo.features.batch.cells.encoding import (
 )
 from tondo.features.batch.cells.suffixes import KeyRuns, Suffixes, encode_entries
 from tondo.features.batch.decay import eras_and_weights
-from tondo.features.batch.digits import scale_floats, scale_integers, square_exactly
+from tondo.features.batch.digits import Floats, scale_floats, scale_integers, square_exactly
 from tondo.features.batch.order import Ints, Mask, run_starts, sort_tied_runs
 from tondo.features.batch.product_sums import Inputs, scaled_products
+from tondo.features.batch.rounding import round_numbers
 from tondo.features.definitions.sources import Source
 from tondo.features.language.aggregations import (
     MAX_DISTINCT_VALUES,

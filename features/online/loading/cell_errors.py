@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import chain, islice
 
-from tondo.features.algebra.encoders import encode_integer
+from tondo.features.algebra.bytes import encode_integer
 from tondo.features.batch.bad_value_remarks import (
     ErrorCauses,
     SizeLimit,
@@ -19,7 +19,7 @@ from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.views import FeatureView
 from tondo.features.findings import Finding
 from tondo.features.language.python_calls import calls_python
-from tondo.features.online.reads.cache import CachedEntity
+from tondo.features.online.reads.entries import CachedEntity, Coverage
 from tondo.features.online.reads.views import ViewReader
 from tondo.features.online.store import Cell
 from tondo.features.user_code.failures import FailureExamples, collect_failures
@@ -57,11 +57,12 @@ class CellErrors:
             return
         plan = ViewPlan.from_view(view.name, view, view.entity.keys, fallible_features)
         reader = ViewReader(plan)
+        coverage = Coverage(reader.slots)
         needs_overflow = all(isinstance(cause, SizeLimit) for cause in chain(*causes.values()))
         for key, cell in cells:
             # Evaluating a cell costs as much as computing it, and most cannot have an error.
             if not needs_overflow or _OVERFLOW_MARKER in cell:
-                entry = CachedEntity((cell,), reader.slots)
+                entry = CachedEntity((cell,), coverage)
                 for name, value in zip(reader.names, reader.values(entry, cut), strict=True):
                     if value[1] == "error" and name in view.features:
                         self.counts[f"{view.name}:{name}"] += 1

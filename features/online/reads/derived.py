@@ -1,62 +1,61 @@
+# compiled with mypyc
 """Computes derived features from request fields and from other features' values."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any, Final, final
 
-from tondo.features.algebra.finishing import (
-    ValueAndState,
-)
-from tondo.features.algebra.values import Value
-from tondo.features.definitions.plan import RequestPlan
+from tondo.features.algebra.base import ValueAndState
+from tondo.features.algebra.rows import ValueWriter
 from tondo.features.errors import ValueStateError
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import Col, Expr
-from tondo.features.values.dtypes import DType
+
+if TYPE_CHECKING:
+    from tondo.features.definitions.plan import RequestPlan
+    from tondo.features.values.dtypes import DType
 
 Row = Mapping[str, Any]
-UNKNOWN_VALUE = Value(None, "error")
-EMPTY_VALUE = Value(None, "empty")
+UNKNOWN_VALUE: Final[ValueAndState] = (None, "error")
 
 
+@final
 class DerivedEvaluator:
-    """Computes a derived feature from request fields and other features' values."""
-
-    __slots__ = ("_compute", "_inputs", "_passthrough_column")
+    """Computes a derived feature from request fields and other features, its ``inputs``."""
 
     def __init__(self, expr: Expr, schema: Mapping[str, DType], indexes: Mapping[str, int]) -> None:
-        self._compute = compile_row(expr, schema)
-        self._passthrough_column = expr.name if isinstance(expr, Col) else None
-        self._inputs = [(f"@{feature}", indexes[feature]) for feature in feature_references(expr)]
-
-    def program(self) -> tuple[object, ...]:
-        """Describes the feature as a step of csrc/values.h."""
-        return self._compute, self._passthrough_column, tuple(self._inputs), ValueStateError
+        self._compute: Final = compile_row(expr, schema)
+        self._field: Final[str | None] = expr.name if isinstance(expr, Col) else None
+        features = list(feature_references(expr))
+        self._names: Final = [f"@{feature}" for feature in features]
+        self.inputs: Final = [indexes[feature] for feature in features]
 
     def value(self, values: Sequence[ValueAndState], row: Row, q: int) -> ValueAndState:
-        """Computes the feature for a request row at ``q``. An error in any input propagates."""
-        if self._passthrough_column is not None:
-            value = row[self._passthrough_column]
-            return EMPTY_VALUE if value is None else (value, "value")
-        if self._inputs:
-            row = dict(row)
-            for name, index in self._inputs:
-                row[name], state = values[index]
+        """Computes the feature for a request row at ``q``, given all earlier features."""
+        return self.evaluate([values[index] for index in self.inputs], row, q)
+
+    def evaluate(self, inputs: list[ValueAndState], row: Row, q: int) -> ValueAndState:
+        """Like ``value``, but given only the inputs. An error in any of them propagates."""
+        if len(inputs):
+            row = named = dict(row)
+            for index, (value, state) in enumerate(inputs):
                 if state == "error":
                     return UNKNOWN_VALUE
+                named[self._names[index]] = value
         try:
-            value = self._compute(row, q)
+            result = self._compute(row, q) if self._field is None else row[self._field]
         except ValueStateError:
             return UNKNOWN_VALUE
-        return (value, "value") if value is not None else self._null_value(values)
+        return result, "value" if result is not None else _null_state(inputs)
 
-    def _null_value(self, values: Sequence[ValueAndState]) -> ValueAndState:
-        states = {values[index][1] for _, index in self._inputs}
-        return Value(
-            None, next((s for s in ("expired", "empty", "absent") if s in states), "empty")
-        )
+
+def _null_state(inputs: list[ValueAndState]) -> str:
+    states = [state for _, state in inputs]
+    if "expired" in states:
+        return "expired"
+    return "absent" if "absent" in states and "empty" not in states else "empty"
 
 
 def compile_request_features(
@@ -80,6 +79,11 @@ def append_derived_values(
         values.append(feature.value(values, row, query_time))
 
 
-def native_steps(features: Iterable[DerivedEvaluator]) -> tuple[object, ...]:
-    """Returns what the C extension needs to do the work of ``append_derived_values``."""
-    return tuple(feature.program() for feature in features)
+def write_derived_values(
+    out: ValueWriter, features: list[DerivedEvaluator], query_time: int
+) -> None:
+    """Appends the derived features of a view, which read no request fields."""
+    for feature in features:
+        inputs = [out.value(index) for index in feature.inputs]
+        value, state = feature.evaluate(inputs, {}, query_time)
+        out.add(value, state)

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from hashlib import blake2b
 
-from tondo.features.algebra.finishing import ValueAndState
+from tondo.features.algebra.base import ValueAndState
 from tondo.features.definitions.subject import Subject
-from tondo.features.online.reads.cache import CachedEntity
+from tondo.features.online.reads.entries import CachedEntity
 from tondo.features.online.served import Position
 from tondo.features.online.store import Version
 from tondo.features.values.keys import decode_key
@@ -52,8 +52,12 @@ class ViewMask:
         """Returns the entry, without cells if it is being erased, or None if it would be wrong."""
         row = dict(zip(columns, decode_key(key), strict=True)) if columns else {}
         if any(subject.is_in(row) for subject in self.in_keys):
-            return replace(entry, blobs=(), opened=(), row=None)
-        return None if any(each.has_gap(key, entry.position) for each in self.stale) else entry
+            return CachedEntity((), entry.coverage, entry.fetched, entry.origin, entry.size)
+        return (
+            None
+            if any(each.has_gap(key, entry.coverage.position) for each in self.stale)
+            else entry
+        )
 
     def reveals_key(self, names: Sequence[str], values: Sequence[ValueAndState]) -> bool:
         """Whether any feature value contains a key that is being erased."""

@@ -16,13 +16,13 @@ from bisect import bisect_left
 from collections.abc import Callable, Mapping, Sequence
 from operator import gt
 from typing import NamedTuple
-from zlib import crc32
 
 import numpy as np
 
 from tondo.features.durations import FOREVER, MINUTE, SECOND
 from tondo.features.errors import Unavailable
 from tondo.features.online.change_list import BUCKETS, OPEN_PAGE_KEY, RING_PAGES, Page, page_key
+from tondo.features.online.reads.entries import LatestStamps, Receipt, Stamps
 from tondo.features.online.scanning import read_undamaged
 from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
 from tondo.features.system.clock import Clock
@@ -39,35 +39,6 @@ _STAMP_BYTES, _NO_STAMP = 4, -1
 _log = logging.getLogger("tondo.features")
 
 
-class Stamps(NamedTuple):
-    """A view's change stamps, valid from ``begins`` until ``ends`` (UTC µs).
-
-    ``buckets`` has a 32-bit stamp for each of a power of two of buckets. Before the stamp
-    ``first``, any key may have changed.
-    """
-
-    begins: int
-    ends: int
-    first: int
-    buckets: bytearray
-
-
-class Receipt(NamedTuple):
-    """Is cached with cells. Until ``trusted_until`` (UTC µs), they are too new to be outdated."""
-
-    view: ViewChanges
-    stamp: int
-    trusted_until: int
-
-    def is_current(self, key: bytes, now: int) -> bool:
-        """Whether an entity's cells may be served. csrc/gathering.h does the same."""
-        if now < self.trusted_until:
-            return True
-        begins, ends, first, buckets = self.view.stamps
-        stamps = memoryview(buckets).cast("i")
-        return begins <= now < ends and self.stamp >= max(first, stamps[crc32(key) % len(stamps)])
-
-
 class _Poll(NamedTuple):
     stamp: int
     version: Version | None
@@ -77,10 +48,10 @@ class _Poll(NamedTuple):
 class ViewChanges:
     """The changes of one view. One thread updates it while others read."""
 
-    __slots__ = ("_history", "_open_pages", "stamps", "used_at")
+    __slots__ = ("_history", "_open_pages", "latest", "used_at")
 
     def __init__(self) -> None:
-        self.stamps = Stamps(0, 0, 0, bytearray(_STAMP_BYTES))
+        self.latest = LatestStamps(Stamps(0, 0, 0, bytearray(_STAMP_BYTES)))
         self.used_at = 0
         self._history = [_Poll(0, None, ())]
         self._open_pages: Sequence[Page | None] = ()
@@ -114,17 +85,18 @@ class ViewChanges:
             for page, head in zip(open_pages, latest.positions, strict=True)
         )
         poll, history = _Poll(last.stamp + 1, latest.version, offsets), self._history
-        begins, ends, first, buckets = self.stamps
+        stamps = self.latest.stamps
+        first, buckets = stamps.first, stamps.buckets
         if poll.version != last.version:
             first, history = poll.stamp, [poll]
         elif (changes := self._new_changes(open_pages, offsets, pages)) is None:
-            if begins <= now < ends:
+            if stamps.begins <= now < stamps.ends:
                 return  # a sharded store may show a write's pages a moment after each other
             first, history = poll.stamp, [poll]
         elif changes or offsets != last.offsets:
             buckets, history = _mark(buckets, changes, poll.stamp), [*history, poll][-_MAX_HISTORY:]
         # In this order, so that no cells get a stamp before its changes are known.
-        self.stamps = Stamps(now - lag, now + lag, first, buckets)
+        self.latest.stamps = Stamps(now - lag, now + lag, first, buckets)
         self._history, self._open_pages = history, open_pages
 
     def _new_changes(
@@ -204,7 +176,7 @@ class ChangeFeed:
             return None
         view = self.watch(cells.version.view)
         trusted_until = -FOREVER if asked_at is None else asked_at + self._lag
-        return Receipt(view, view.stamp_of(cells), trusted_until)
+        return Receipt(view.latest, view.stamp_of(cells), trusted_until)
 
     def poll(self) -> None:
         """Reads the changes of all watched views, with at most two reads of the store."""

@@ -12,13 +12,13 @@ from contextlib import suppress
 from graphlib import TopologicalSorter
 from typing import Any
 
-from tondo.features.algebra.finishing import ValueAndState
+from tondo.features.algebra.base import ValueAndState
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import DAY, HOUR
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.language.derivation import feature_references
-from tondo.features.online.reads.cache import CachedEntity
 from tondo.features.online.reads.derived import UNKNOWN_VALUE
+from tondo.features.online.reads.entries import CachedEntity
 from tondo.features.online.reads.views import ViewReader
 from tondo.features.online.store import OnlineReads
 
@@ -64,7 +64,7 @@ def mask_missed_windows(
 
 def snapshot_time(entry: CachedEntity) -> int:
     """Returns the time (µs) as of which a snapshot's entry is read."""
-    return max(entry.floor + 1, entry.through)
+    return max(entry.coverage.floor + 1, entry.coverage.through)
 
 
 def snapshot_values(

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import cached_property
 from typing import NamedTuple
 
-from tondo.features.algebra.values import merge_partials
+from tondo.features.algebra.finishing import WindowReader
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.request_events import (
     ID_MARK,
@@ -19,8 +19,8 @@ from tondo.features.definitions.request_events import (
 )
 from tondo.features.durations import MINUTE
 from tondo.features.language.compile_row import compile_row
-from tondo.features.online.reads.cache import CachedEntity
 from tondo.features.online.reads.derived import Row
+from tondo.features.online.reads.entries import CachedEntity
 
 REQUEST_DELAY_US = 10 * MINUTE
 """How long a stored event that cannot be compared with a request may still be that request's."""
@@ -42,8 +42,9 @@ class RecentEvents:
     """
 
     def __init__(self, entry: CachedEntity, query_time: int, compared: Sequence[int]) -> None:
-        self._cells, self._query_time, self._compared = entry.cells, query_time, compared
-        indexes = self._cells[0].slots.index_by_name if self._cells else {}
+        self._cells, self._query_time, self._compared = entry.cells(), query_time, compared
+        self._slots = entry.coverage.slots
+        indexes = self._slots.index_by_name if self._cells else {}
         self._index = indexes.get(RECENT_EVENTS, indexes.get(RECENT_IDS))
 
     @cached_property
@@ -51,8 +52,8 @@ class RecentEvents:
         """The events, newest first. Raises DamagedData."""
         if self._index is None:
             return []
-        slot = self._cells[0].slots[self._index]
-        partial = merge_partials(self._index, slot, self._cells, self._query_time, None)[0]
+        slot, stored = self._slots[self._index], self._slots.storage.slots[self._index]
+        partial = WindowReader([stored]).partial(self._cells, self._query_time)
         events = []
         for time, available_at, _, text in partial[1] if slot.can_fail else partial:
             if slot.name == RECENT_IDS:
@@ -79,8 +80,8 @@ class RecentEvents:
         """The oldest event, if there may be older ones. Raises DamagedData."""
         if self._index is None:
             return None
-        slots = self._cells[0].slots
-        limit, (group, _) = slots[self._index].spec.k or 0, slots.places[self._index]
+        limit = self._slots[self._index].spec.k or 0
+        group = self._slots.storage.slots[self._index].group.number
         # Each event takes at least the eight bytes of its time, so few lists need decoding.
         if sum(len(cell.block(group)) for cell in self._cells) < 8 * limit:
             return None
@@ -92,7 +93,7 @@ class RecentEvents:
             return None
         # Searching the bytes is far cheaper than decoding them, and most requests are new.
         encoded = event_id.encode(errors="replace")
-        group, _ = self._cells[0].slots.places[self._index]
+        group = self._slots.storage.slots[self._index].group.number
         if not any(cell.waiting or encoded in cell.block(group) for cell in self._cells):
             return None
         return next((each.time for each in self.events if each.id == event_id), None)

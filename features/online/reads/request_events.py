@@ -7,14 +7,13 @@ from typing import Any
 
 import pyarrow as pa
 
-from tondo.features.algebra.compiled import FAILED, CompiledAggregation
-from tondo.features.algebra.finishing import ValueAndState
-from tondo.features.algebra.kinds import Partial
+from tondo.features.algebra.base import FAILED, Partial, ValueAndState
+from tondo.features.algebra.cells import NEVER
+from tondo.features.algebra.compiled import CompiledAggregation
+from tondo.features.algebra.finishing import WindowReader
 from tondo.features.algebra.lists import pack_lists, pack_record
 from tondo.features.algebra.newest_events import NULL_EVENT
 from tondo.features.algebra.pairs import input_dtypes, pack_pair
-from tondo.features.algebra.state import NEVER, newest_event_time
-from tondo.features.algebra.values import finish_partial, merge_partials
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.request_events import (
     own_columns,
@@ -25,8 +24,8 @@ from tondo.features.errors import DamagedData, ValueStateError
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import Col
 from tondo.features.language.previous import hidden_column
-from tondo.features.online.reads.cache import CachedEntity
 from tondo.features.online.reads.derived import DerivedEvaluator, Row
+from tondo.features.online.reads.entries import CachedEntity
 from tondo.features.online.reads.recent_events import RecentEvents, RequestMatcher
 from tondo.features.online.reads.views import ViewReader, request_dependents
 from tondo.features.values.dtypes import DType, field_dtypes, is_list, to_arrow
@@ -41,10 +40,9 @@ def create_view_reader(plan: ViewPlan) -> ViewReader:
 class RequestEventReader(ViewReader):
     """Reads a view in which the request counts as an event."""
 
-    includes_request = True
-
     def __init__(self, plan: ViewPlan) -> None:
         super().__init__(plan)
+        self.includes_request = True
         source, aggregations = plan.view.source, plan.request_aggregations
         slots = {slot.name: slot for slot in self.slots}
         positions = {name: position for position, name in enumerate(self.names)}
@@ -60,10 +58,8 @@ class RequestEventReader(ViewReader):
             (positions[name], slots[name], _compile_input(slots[name], schema))
             for name in aggregations
         ]
-        places = (self.slots.places[self.slots.index_by_name[name]] for name in aggregations)
-        self._member_count = 1 + max(member for _, member in places)
         self._matcher = RequestMatcher(plan)
-        self._windows = {(slot.window, slot.hop or 1) for _, slot, _ in self._included}
+        self._request_windows = {(slot.window, slot.hop or 1) for _, slot, _ in self._included}
         self._dependents = [
             (positions[name], DerivedEvaluator(expr, plan.schema, positions))
             for name, expr in request_dependents(plan).items()
@@ -78,7 +74,7 @@ class RequestEventReader(ViewReader):
         return self._add_request(values, entry, row, as_of, now)[0]
 
     def may_count_twice(self, entry: CachedEntity, row: Row, now: int) -> bool:
-        if now <= entry.floor:
+        if now <= entry.coverage.floor:
             return False
         event = {column: row.get(field) for column, field in self._fields.items()}
         try:
@@ -86,12 +82,14 @@ class RequestEventReader(ViewReader):
         except DamagedData:
             return False  # the values are errors
 
-    def _values_with_request(self, entry: CachedEntity, row: Row, now: int) -> list[ValueAndState]:
+    def certain_values(self, entry: CachedEntity, row: Row, now: int) -> list[ValueAndState]:
         values, is_ambiguous = self._add_request(self.values(entry, now), entry, row, now, now)
-        return self.unknown if is_ambiguous else values  # C leaves errors to Python, which marks it
+        return self.unknown if is_ambiguous else values
 
     def _match(self, recent: RecentEvents, event: Row, as_of: int) -> tuple[int | None, bool]:
-        starts = [NEVER if w is None else window_start(as_of, w, hop) for w, hop in self._windows]
+        starts = [
+            NEVER if w is None else window_start(as_of, w, hop) for w, hop in self._request_windows
+        ]
         return self._matcher.match(recent, event, min(starts), as_of)
 
     def _add_request(
@@ -118,10 +116,10 @@ class RequestEventReader(ViewReader):
             if (value := read_input(event)) is None:
                 continue
             is_expired = values[position][1] == "expired"
-            if is_expired and newest_event_time(slot, NEVER, value, order) == NEVER:
+            if is_expired and not self.slots.stored(slot.name).advances_time(value):
                 continue
             stored = slot.algebra.empty() if is_expired else partial
-            result, state = finish_partial(slot.algebra, slot.algebra.add(stored, value, order))
+            result, state = slot.algebra.result(slot.algebra.add(stored, value, order))
             values[position] = (slot.decay(result, now) if slot.decay else result), state
         for position, evaluator in self._dependents:
             values[position] = evaluator.value(values, {}, now)
@@ -133,13 +131,16 @@ class RequestEventReader(ViewReader):
         """Returns the partials without the request, the event before it, and the recent events."""
         row, cached = entry.row, entry.partials
         if cached is not None and cached[0] <= query_time < cached[1]:
-            return cached[2:]
+            return cached[2], cached[3], cached[4]
+        cells, stored = entry.cells(), entry.coverage.slots.stored
+
+        def read(slot: CompiledAggregation) -> Partial:
+            return WindowReader([stored(slot.name)]).partial(cells, query_time)
 
         def finish(slot: CompiledAggregation) -> Any:
-            return slot.algebra.finish(_read_partial(slot, entry, query_time))
+            return slot.algebra.finish(read(slot))
 
-        count = self._member_count if entry.slots is self.slots else None
-        partials = [_read_partial(slot, entry, query_time, count) for _, slot, _ in self._included]
+        partials = [read(slot) for _, slot, _ in self._included]
         previous_event = {
             column: None if finish(null_slot) else finish(value_slot)
             for column, value_slot, null_slot in self._previous_columns
@@ -148,15 +149,6 @@ class RequestEventReader(ViewReader):
         if row is not None and row.begins <= query_time < row.ends:
             entry.partials = row.begins, row.ends, *state
         return state
-
-
-def _read_partial(
-    slot: CompiledAggregation, entry: CachedEntity, query_time: int, count: int | None = None
-) -> Partial:
-    if not entry.cells:
-        return slot.algebra.empty()
-    index = entry.cells[0].slots.index_by_name[slot.name]  # the stored order may differ
-    return merge_partials(index, slot, entry.cells, query_time, count)[0]
 
 
 def _compile_input(slot: CompiledAggregation, schema: dict[str, DType]) -> Callable[[Row], Any]:

@@ -10,8 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from graphlib import TopologicalSorter
 
-from tondo.features.algebra.compiled import CompiledAggregation
-from tondo.features.algebra.state import NEVER, OpenCell
+from tondo.features.algebra.cells import NEVER
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import FOREVER, duration
@@ -19,7 +18,7 @@ from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import Col, Expr, uses_query_time
 from tondo.features.language.previous import previous_nodes, previous_reach
-from tondo.features.online.reads.cache import CachedEntity
+from tondo.features.online.reads.entries import CachedEntity
 from tondo.features.online.reads.staleness import LatestFreshness
 from tondo.features.online.served import Served
 from tondo.features.online.store import EntityCells, Version
@@ -60,7 +59,7 @@ class SkewCheck:
         """
         if not (self._plan.delay and entry.blobs):
             return ()
-        view, cells = self._plan.views[view_index], entry.cells
+        view = self._plan.views[view_index]
         heads = zip(result.positions, result.heads, strict=True)
         arrivals = [
             NEVER if head.newest is None else head.newest
@@ -69,10 +68,10 @@ class SkewCheck:
         ]
         if result.version and result.tail is not None:
             arrivals.append(self._last_tail_arrival(result.version))
-        last_arrival = min([max(arrivals), *_entity_arrivals(view.view.source, cells)])
+        last_arrival = min([max(arrivals), *_entity_arrivals(view.view.source, entry)])
         outputs = defaultdict[int, int](int)
         for name in view.aggregations:
-            until = self._skewed_until(view, cells, name, last_arrival)
+            until = self._skewed_until(view, entry, name, last_arrival)
             outputs[until] |= self._readers[f"{view.role}:{name}"]
         return [*outputs.items()]
 
@@ -83,16 +82,16 @@ class SkewCheck:
         return min(known.newest, version.cut - 1)
 
     def _skewed_until(
-        self, view: ViewPlan, cells: Sequence[OpenCell], name: str, last_arrival: int
+        self, view: ViewPlan, entry: CachedEntity, name: str, last_arrival: int
     ) -> int:
-        slots, delay = cells[0].slots, self._plan.delay
+        slots, delay = entry.coverage.slots, self._plan.delay
         slot, lateness = slots[slots.index_by_name[name]], _lateness(view.view.source)
         spec = view.aggregations[name]
         if view.view.source.before_image or (spec.includes_request and [*previous_nodes(spec)]):
             return last_arrival + delay  # events that left no trace in the aggregation matter too
         if (spec.ending or 0) >= lateness + delay:
             return NEVER
-        if (time := _newest_time(slot, cells)) == NEVER:
+        if (time := _newest_time(name, entry)) == NEVER:
             return NEVER
         leaves_at = FOREVER if spec.lookback is None else time + spec.lookback + (slot.hop or 0)
         return min(min(last_arrival, time + lateness) + delay, leaves_at)
@@ -121,25 +120,28 @@ def _lateness(source: Source) -> int:
     return FOREVER if source.lateness is None else source.lateness
 
 
-def _newest_time(slot: CompiledAggregation, cells: Sequence[OpenCell]) -> int:
+def _newest_time(name: str, entry: CachedEntity) -> int:
     """Returns a time after which the cells have no event for an aggregation."""
-    index = cells[0].slots.index_by_name[slot.name]
-    group, member = cells[0].slots.places[index]
-    times = [order[0] for cell in cells for order, row in cell.waiting if row[index] is not None]
-    for cell in cells:
-        if slot.hop is not None:
-            times += [start + slot.hop - 1 for start in cell.hops(group)[-1:]]
-        elif partials := cell.unwindowed_partials(group):
+    slots, times = entry.coverage.slots, [NEVER]
+    slot = slots.stored(name)
+    for cell in entry.cells():
+        times += [order[0] for order, row in cell.waiting or () if row[slot.index] is not None]
+        if slot.group.hop:
+            if (table := cell.hops(slot.group)).count:
+                times.append(table.hop(table.count - 1) + slot.group.hop - 1)
+        elif cell.unwindowed(slot.group):
             # A null adds its key to a map, but does not advance the time.
-            times.append(partials[1][member] if slot.spec.group is None else FOREVER)
-    return max(times, default=NEVER)
+            times.append(
+                cell.newest_time(slot) if slots[slot.index].spec.group is None else FOREVER
+            )
+    return max(times)
 
 
-def _entity_arrivals(source: Source, cells: Sequence[OpenCell]) -> Iterator[int]:
+def _entity_arrivals(source: Source, entry: CachedEntity) -> Iterator[int]:
     """Yields times by which all events had arrived, from the aggregations that take every event."""
-    for slot in () if source.before_image else cells[0].slots:
+    for slot in () if source.before_image else entry.coverage.slots:
         if slot.hop is None and _takes_all_events(slot.spec, source):
-            yield _newest_time(slot, cells) + _lateness(source)
+            yield _newest_time(slot.name, entry) + _lateness(source)
 
 
 def _takes_all_events(spec: Aggregation, source: Source) -> bool:

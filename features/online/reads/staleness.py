@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from functools import cache, partial
 from typing import Any
 
-from tondo.features.algebra.state import NEVER
+from tondo.features.algebra.cells import NEVER
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import FOREVER
 from tondo.features.online.blocks import ServedBlock

@@ -1,3 +1,4 @@
+# compiled with mypyc
 """Computes feature values and states from an entity's cells at request time.
 
 An entity's finished row is reused until an event leaves one of its windows, or expires.
@@ -5,185 +6,146 @@ An entity's finished row is reused until an event leaves one of its windows, or 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from itertools import chain
-from typing import Any
+from collections.abc import Callable
+from itertools import groupby
+from typing import TYPE_CHECKING, Any, Final
 
-from tondo.features.algebra.bytes import damaged_partial_error
-from tondo.features.algebra.compiled import Slots
-from tondo.features.algebra.finishing import (
-    DECODE_ERRORS,
-    EventWindowReader,
-    FinishedRow,
-    GroupReader,
-    ShiftedWindowReader,
-    ValueAndState,
-)
+from mypy_extensions import mypyc_attr
+
+from tondo.features.algebra.base import ValueAndState
+from tondo.features.algebra.cells import NEVER
+from tondo.features.algebra.finishing import WindowReader
 from tondo.features.algebra.layouts import algebra_for_layout, layout_of
-from tondo.features.algebra.state import NEVER
-from tondo.features.algebra.values import Value, aggregate
-from tondo.features.compiled import native
-from tondo.features.definitions.plan import ViewPlan
-from tondo.features.durations import FOREVER
+from tondo.features.algebra.rows import (
+    ALWAYS,
+    VALUE_BYTES,
+    FinishedRow,
+    ValueWriter,
+    hide_containers,
+)
+from tondo.features.algebra.storage import Slot, Storage
 from tondo.features.language.derivation import feature_references, time_dependent_features
 from tondo.features.language.expressions import Expr, Lit
 from tondo.features.language.python_calls import python_calls
-from tondo.features.online.reads.cache import CachedEntity
 from tondo.features.online.reads.derived import (
     UNKNOWN_VALUE,
     DerivedEvaluator,
     Row,
-    append_derived_values,
-    native_steps,
+    write_derived_values,
 )
-from tondo.features.online.served import NOWHERE, Position
-from tondo.features.online.store import EntityCells, Head, Version
+from tondo.features.online.reads.entries import CachedEntity, Coverage
+from tondo.features.online.served import Position
 from tondo.features.online.view_ids import view_id
-from tondo.features.values.dtypes import DType, is_list
-from tondo.features.values.keys import key_reader
+from tondo.features.values.dtypes import is_list
+from tondo.features.values.keys import KeyReader
 
-Freshness = tuple[Slots, Position, int, int, int]
-"""The fields of ``CachedEntity`` that follow from a version and the positions of its heads."""
-ABSENT_VALUE = Value(None, "absent")
-_EMPTY_ROW: Row = {}
-_PLACEHOLDER = Lit(0, "int")
+if TYPE_CHECKING:
+    from tondo.features.definitions.plan import ViewPlan
+    from tondo.features.online.store import EntityCells, Head, Version
+    from tondo.features.values.dtypes import DType
+
+_PLACEHOLDER: Final = Lit(0, "int")
 """Stands in for a feature that ``with_request`` computes. No other feature may read it."""
 
-# The memory of a cache entry's Python objects. Measuring each entry would be too slow.
-_ENTRY_BYTES, _BLOB_BYTES, _OPEN_CELL_BYTES, _ROW_BYTES, _PARTIAL_BYTES = 500, 50, 400, 50, 450
-_VALUE_BYTES, _OBJECT_BYTES = 110 if native is None else 16, 100
-_DECODED_FACTOR = 8
+# The memory of a cache entry's objects. Measuring each entry would be too slow.
+_ENTRY_BYTES: Final = 450
+_BLOB_BYTES: Final = 50
+_ROW_BYTES: Final = 100
+_PARTIAL_BYTES: Final = 450
+_OBJECT_BYTES: Final = 100
+_DECODED_FACTOR: Final = 8
 """The size of a cell with its decoded maps or events, relative to its encoded size."""
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class ViewReader:
     """Decodes cells and computes the feature values of one view in a plan.
 
     Attributes:
         names: The feature names, in value order.
-        key: Returns a row's encoded entity key, or None if any key column is null.
         windows: How long before the query time each feature's most recent window starts, in µs.
         expressions: The expressions that a read evaluates, each with the types of its inputs.
     """
 
-    includes_request = False
-
-    def __init__(self, plan: ViewPlan, layout: str = "") -> None:
-        algebra = algebra_for_layout(plan.view, layout)
-        self._plan, self._own_layouts = plan, ("", layout or layout_of(plan.view))
-        self._other_readers: dict[str, ViewReader] = {}
-        self.role = plan.role
-        self.id = view_id(plan.view)
-        self.keys = plan.key_columns
-        self.key = key_reader(plan.key_columns)
-        self.slots = algebra.slots
-        self._ttl = plan.view.ttl
-        indexes = [i for i, slot in enumerate(self.slots) if slot.name in plan.aggregations]
-        self._groups = _group_readers(self.slots, indexes)
-        members = chain.from_iterable(group.members for group in self._groups)
-        self._ordered_slots = [(index, self.slots[index]) for index in members]
-        self.windows = {
-            slot.name: slot.spec.lookback for _, slot in self._ordered_slots if slot.spec.lookback
-        }
-        self._compile_derived_features([slot.name for _, slot in self._ordered_slots], plan)
-        self.unknown: list[ValueAndState] = [UNKNOWN_VALUE] * len(self.names)
-        self.null: list[ValueAndState] = [ABSENT_VALUE] * len(self.names)
-        factors = [_size_factor(plan.dtypes[name]) for name in self.names]
-        self._factor = max(factors, default=1)
-        self._row_bytes = _ROW_BYTES + sum(_VALUE_BYTES + _OBJECT_BYTES * (n > 1) for n in factors)
-        self._last_freshness: tuple[Version | None, tuple[Head, ...], Freshness]
-        self._last_freshness = None, (), (self.slots, NOWHERE, NEVER, NEVER, NEVER)
-        self._absent_row: FinishedRow | None = None
-        self._finish_program = (
-            self.slots,
-            len(self.names) - len(self._time_dependent_features),
-            len(self.slots.groups),
-            self._ttl,
-            tuple(group.program(self.slots) for group in self._groups),
-            native_steps(self._time_independent_features),
-        )
-
-    def _compile_derived_features(self, names: list[str], plan: ViewPlan) -> None:
-        time_dependent_names = time_dependent_features(plan.derived, plan.aggregations)
+    def __init__(self, plan: ViewPlan) -> None:
+        self._plan, self.includes_request = plan, False
+        self.role: str = plan.role
+        self.id: str = view_id(plan.view)
+        self.key = KeyReader(plan.key_columns)
+        self.slots = algebra_for_layout(plan.view, "").slots
+        self._slots_by_layout = {"": self.slots, layout_of(plan.view): self.slots}
+        self._windows: dict[Storage, list[WindowReader]] = {}
+        wanted = [each.name for each in self.slots if each.name in plan.aggregations]
+        stored = sorted([self.slots.stored(name) for name in wanted], key=_window_of)
+        ordered = [self.slots[slot.index] for slot in stored]
+        self._aggregations: list[str] = [each.name for each in ordered]
+        self.windows = {each.name: each.spec.lookback for each in ordered if each.spec.lookback}
         # Decayed sums are finished without their decay, which depends on the query time.
-        self._decays = [
-            (names.index(slot.name), slot.decay) for _, slot in self._ordered_slots if slot.decay
-        ]
-        indexes = {name: index for index, name in enumerate(names)}
-        self._time_independent_features: list[DerivedEvaluator] = []
-        self._time_dependent_features: list[DerivedEvaluator] = []
+        self._decays: dict[int, Callable[[Any, int], Any]] = {
+            index: each.decay for index, each in enumerate(ordered) if each.decay
+        }
+        self._static_features: list[DerivedEvaluator] = []
+        self._timed_features: list[DerivedEvaluator] = []
         self._function_indexes: list[int] = []
-        schema, deferred_names = plan.schema, _deferred_features(plan)
-        self.expressions = [(expr, schema) for _, expr in plan.derived]
-        for is_time_dependent, features in (
-            (False, self._time_independent_features),
-            (True, self._time_dependent_features),
-        ):
+        self.expressions = [(expr, plan.schema) for _, expr in plan.derived]
+        self.names = self._compile_derived_features(plan)
+        self.unknown: list[ValueAndState] = [UNKNOWN_VALUE] * len(self.names)
+        self.null: list[ValueAndState] = [(None, "absent")] * len(self.names)
+        factors = [_size_factor(plan.dtypes[name]) for name in self.names]
+        self._factor: int = max(factors, default=1)
+        self._row_bytes = _ROW_BYTES + sum([VALUE_BYTES + _OBJECT_BYTES * (n > 1) for n in factors])
+        self._last_read: tuple[Any, ...] = None, (), Coverage(self.slots)
+        self._absent_row: FinishedRow | None = None
+
+    def _compile_derived_features(self, plan: ViewPlan) -> list[str]:
+        """Returns the names of all features."""
+        timed_names = time_dependent_features(plan.derived, plan.aggregations)
+        indexes = {name: index for index, name in enumerate(self._aggregations)}
+        deferred_names = _deferred_features(plan)
+        for is_timed in (False, True):
+            features = self._timed_features if is_timed else self._static_features
             for name, expr in plan.derived:
-                if (name in time_dependent_names) == is_time_dependent:
-                    has_function = next(python_calls(expr), None) is not None
-                    is_deferred = name in deferred_names
-                    features.append(
-                        DerivedEvaluator(_PLACEHOLDER if is_deferred else expr, schema, indexes)
-                    )
-                    if has_function and not is_time_dependent:
+                if (name in timed_names) == is_timed:
+                    computed = _PLACEHOLDER if name in deferred_names else expr
+                    features.append(DerivedEvaluator(computed, plan.schema, indexes))
+                    if _calls_function(expr) and not is_timed:
                         self._function_indexes.append(len(indexes))
                     indexes[name] = len(indexes)
-        self.names = list(indexes)
         for name, expr in plan.derived:
             if spans := [self.windows[r] for r in feature_references(expr) if r in self.windows]:
                 self.windows[name] = min(spans)
-
-    def program(self, max_age: int) -> tuple[object, ...]:
-        """Describes the view to csrc/gathering.h, which leaves older (µs) entries to Python."""
-        return (
-            self._finish_program,
-            self._finish,
-            len(self.names),
-            tuple(self._decays),
-            native_steps(self._time_dependent_features),
-            self._values_with_request if self.includes_request else None,
-            max_age,
-        )
+        return list(indexes)
 
     def decode(self, result: EntityCells, now: int) -> CachedEntity:
         """Turns a store's result into a cache entry. Raises DamagedData."""
-        version, heads, freshness = self._last_freshness
-        if result.version is not version or result.positions != heads:
-            freshness = self._compute_freshness(result.version, result.positions)
-        slots, position, newest, floor, through = freshness
-        blobs: tuple[bytes, ...] = () if result.tail is None else (result.tail,)
-        for head in result.heads:
+        version, positions, last_read = result.version, result.positions, self._last_read
+        coverage: Coverage = last_read[2]
+        is_same = positions is last_read[1] or positions == last_read[1]
+        if version is not last_read[0] or not is_same:
+            coverage = self._coverage(version, positions)
+            self._last_read = version, positions, coverage  # at once, since threads share a reader
+        blobs: list[bytes] = [] if (tail := result.tail) is None else [tail]
+        heads: tuple[bytes | None, ...] = result.heads
+        for head in heads:
             if head is not None:
-                blobs += (head,)
-        entry = CachedEntity(
-            blobs, slots, position, newest, floor, through, now, result.origin, _ENTRY_BYTES
-        )
-        if blobs:
-            size = -1 if native is None else native.plain_size(blobs, len(slots.groups))
-            if size < 0 or self.includes_request:
-                entry.opened = cells = entry.cells
-                size = sum(map(len, blobs))
-                has_future = any(cell.waiting for cell in cells)
-                entry.size += _OPEN_CELL_BYTES * len(cells) + has_future * size * _DECODED_FACTOR
-            entry.size += self._row_bytes + _BLOB_BYTES * len(blobs) + size * self._factor
+                blobs.append(head)
+        entry = CachedEntity(tuple(blobs), coverage, now, result.origin, _ENTRY_BYTES)
+        for cell in entry.cells():
+            entry.size += _BLOB_BYTES + len(cell.data) * self._factor
+        entry.size += self._row_bytes if len(blobs) else 0
         return entry
 
-    def _compute_freshness(self, version: Version | None, heads: tuple[Head, ...]) -> Freshness:
+    def _coverage(self, version: Version | None, heads: tuple[Head, ...]) -> Coverage:
         if version is None:
-            return self.slots, NOWHERE, NEVER, NEVER, NEVER
-        slots, others = self.slots, self._other_readers
-        if (layout := version.layout) not in self._own_layouts:
-            slots = (
-                others.get(layout) or others.setdefault(layout, ViewReader(self._plan, layout))
-            ).slots
+            return Coverage(self.slots)
+        slots = self._slots_by_layout.get(version.layout)
+        if slots is None:
+            slots = algebra_for_layout(self._plan.view, version.layout).slots
+            self._slots_by_layout[version.layout] = slots
         newest = max([h.newest for h in heads if h.newest is not None], default=NEVER)
-        through = min([h.through for h in heads], default=version.cut)
+        through = max(min([h.through for h in heads], default=version.cut), version.cut)
         position = Position(version.number, version.cut, tuple([head.offset for head in heads]))
-        freshness = slots, position, newest, max(newest, version.cut - 1), max(through, version.cut)
-        # One assignment, because threads share a reader.
-        self._last_freshness = version, heads, freshness
-        return freshness
+        return Coverage(slots, position, newest, max(newest, version.cut - 1), through)
 
     def values(
         self, entry: CachedEntity, query_time: int, decay_time: int | None = None
@@ -192,17 +154,26 @@ class ViewReader:
 
         Sums decay until ``decay_time``, if it is given. Raises DamagedData for corrupt cells.
         """
+        return self.row(
+            entry, query_time, query_time if decay_time is None else decay_time
+        ).values()
+
+    def row(self, entry: CachedEntity, query_time: int, decay_time: int) -> FinishedRow:
+        """Returns the ``values`` in packed form."""
         row = entry.row
         if row is None or not row.begins <= query_time < row.ends:
             row = entry.row = self._finish(entry, query_time)
-        if not (self._time_dependent_features or self._decays):
-            return row.values
-        values = list(row.values)
-        for index, decay in self._decays:
-            total, state = values[index]
-            values[index] = decay(total, query_time if decay_time is None else decay_time), state
-        append_derived_values(values, self._time_dependent_features, _EMPTY_ROW, query_time)
-        return values
+        if len(self._timed_features) == 0 and len(self._decays) == 0:
+            return row
+        out = ValueWriter()
+        for index in range(len(row.data) // VALUE_BYTES):
+            if index in self._decays:
+                total, state = row.value(index)
+                out.add(self._decays[index](total, decay_time), state)
+            else:
+                out.copy(row.data, index, row.objects)
+        write_derived_values(out, self._timed_features, query_time)
+        return out.row()
 
     def with_request(
         self, values: list[ValueAndState], entry: CachedEntity, row: Row, as_of: int, now: int
@@ -214,50 +185,50 @@ class ViewReader:
         """Whether an included request cannot be told from one of the entity's stored events."""
         return False
 
-    def _cache_partials(self, count: int) -> None:
-        """Allows for ``count`` decoded partials in the size of each cache entry."""
-        self._row_bytes += _PARTIAL_BYTES * count
-        self._factor = max(self._factor, _DECODED_FACTOR)
+    def certain_values(self, entry: CachedEntity, row: Row, now: int) -> list[ValueAndState]:
+        """Returns the values with the request, or errors if they may count it twice."""
+        return self.values(entry, now)
 
-    def _values_with_request(self, entry: CachedEntity, row: Row, now: int) -> list[ValueAndState]:
-        return self.with_request(self.values(entry, now), entry, row, now, now)
+    def _cache_partials(self, count: int) -> None:
+        """Allows for ``count`` decoded partials, and the recent events, in each entry's size."""
+        self._row_bytes += _PARTIAL_BYTES * (count + 1)
+        self._factor = max(self._factor, _DECODED_FACTOR)
 
     def _finish(self, entry: CachedEntity, query_time: int) -> FinishedRow:
         """Computes the values that do not depend on the exact query time. Raises DamagedData."""
-        if not entry.blobs and self._absent_row is not None:
+        if len(entry.blobs) == 0 and self._absent_row is not None:
             return self._absent_row
-        row: FinishedRow | None = native and native.finish(self._finish_program, entry, query_time)
-        if row is None:
-            row = self._finish_in_python(entry, query_time)
-        if any(row.values[index][1] == "error" for index in self._function_indexes):
-            return FinishedRow(row.values, NEVER, NEVER)  # the next call may succeed
-        if not entry.blobs:
+        cells, out = entry.cells(), ValueWriter()
+        for window in self._window_readers(entry.coverage):
+            window.read(cells, query_time, out)
+        write_derived_values(out, self._static_features, query_time)
+        for index in self._function_indexes:
+            if out.value(index)[1] == "error":
+                out.limit(ALWAYS, ALWAYS)  # the next call may succeed
+        row = out.row()
+        hide_containers(row)
+        if len(cells) == 0 and row.begins < row.ends:
             self._absent_row = row
         return row
 
-    def _finish_in_python(self, entry: CachedEntity, query_time: int) -> FinishedRow:
-        for reader in [*self._other_readers.values()]:
-            if reader.slots is entry.slots is not self.slots:
-                row = reader._finish(entry, query_time)
-                stored = dict(zip(reader.names, row.values, strict=False))
-                return FinishedRow(
-                    [stored[n] for n in self.names[: len(stored)]], row.begins, row.ends
-                )
-        cells, begins, ends = entry.cells, NEVER, FOREVER
-        values: list[ValueAndState] = []
-        if not cells or any(cell.waiting for cell in cells):
-            try:
-                values += aggregate(self._ordered_slots, cells, query_time, self._ttl)
-            except DECODE_ERRORS:
-                raise damaged_partial_error() from None
-            if cells:
-                begins, ends = query_time, query_time + 1
-        else:
-            for part in (group.read(cells, query_time, self._ttl) for group in self._groups):
-                values += part.values
-                begins, ends = max(begins, part.begins), min(ends, part.ends)
-        append_derived_values(values, self._time_independent_features, _EMPTY_ROW, 0)
-        return FinishedRow(values, begins, ends)
+    def _window_readers(self, coverage: Coverage) -> list[WindowReader]:
+        """Returns readers that give the values in this plan's order, whatever the stored one is."""
+        readers = self._windows.get(coverage.storage)
+        if readers is None:
+            slots = [coverage.slots.stored(name) for name in self._aggregations]
+            ttl = self._plan.view.ttl
+            readers = [WindowReader(list(run), ttl) for _, run in groupby(slots, _window_of)]
+            self._windows[coverage.storage] = readers
+        return readers
+
+
+def _window_of(slot: Slot) -> tuple[int, int, int]:
+    """Slots with the same result are read together."""
+    return slot.group.number, slot.lookback, slot.ending
+
+
+def _calls_function(expr: Expr) -> bool:
+    return next(python_calls(expr), None) is not None
 
 
 def request_dependents(plan: ViewPlan) -> dict[str, Expr]:
@@ -273,8 +244,7 @@ def _deferred_features(plan: ViewPlan) -> set[str]:
     """Returns the features whose functions must wait for the request, and those that read them."""
     names: set[str] = set()
     for name, expr in request_dependents(plan).items():
-        has_function = next(python_calls(expr), None) is not None
-        if has_function or not names.isdisjoint(feature_references(expr)):
+        if _calls_function(expr) or not names.isdisjoint(feature_references(expr)):
             names.add(name)
     return names
 
@@ -286,36 +256,3 @@ def _size_factor(dtype: DType) -> int:
     if dtype == "str":
         return 2
     return 4 if is_list(dtype) else _DECODED_FACTOR  # stored list items include their times
-
-
-def _group_readers(slots: Slots, indexes: Sequence[int]) -> list[GroupReader]:
-    """Creates a reader for each group and window among the given slots."""
-    groups: dict[object, list[int]] = {}
-    for index in indexes:
-        spec = slots[index].spec
-        groups.setdefault((slots.places[index][0], spec.window, spec.ending), []).append(index)
-    return [_group_reader(slots, members) for members in groups.values()]
-
-
-def _group_reader(slots: Slots, members: Sequence[int]) -> GroupReader:
-    spec = slots[members[0]].spec
-    if spec.ending is not None:
-        return ShiftedWindowReader(slots, members)
-    if spec.event_count is not None:
-        return EventWindowReader(slots, members)
-    return GroupReader(slots, members)
-
-
-def build_splitter(
-    indexes: Sequence[int],
-) -> Callable[[list[ValueAndState]], tuple[list[Any], list[str]]]:
-    """Returns a function that splits the results at the given indexes into values and states."""
-    if native is not None:
-        selection = tuple(indexes)
-        return lambda results: native.split(results, selection)
-
-    def split(results: list[ValueAndState]) -> tuple[list[Any], list[str]]:
-        selection = [results[index] for index in indexes]
-        return [value for value, _ in selection], [state for _, state in selection]
-
-    return split

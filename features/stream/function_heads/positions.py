@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import orjson
 
-from tondo.features.algebra.state import FORMAT
+from tondo.features.algebra.cells import FORMAT
 from tondo.features.online.store import Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.generation import GenerationProgress

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 import tondo.features as f
 from tests.support.features.history import same
+from tests.support.features.values import Value
 from tondo.features import (
     Entity,
     FeatureView,
@@ -32,7 +33,6 @@ from tondo.features import max as greatest
 from tondo.features import min as least
 from tondo.features import sum as total
 from tondo.features.algebra.state import EntityState
-from tondo.features.algebra.values import Value
 from tondo.features.algebra.view import EventRow, ViewAlgebra
 
 SCHEMA = {

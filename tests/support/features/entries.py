@@ -1,7 +1,7 @@
 """Cache entries for cells that a test has packed itself."""
 
-from tondo.features.online.reads.cache import CachedEntity
+from tondo.features.online.reads.entries import CachedEntity, Coverage
 
 
 def entry_of(cells, reader):
-    return CachedEntity(tuple(cell._data for cell in cells), reader.slots)
+    return CachedEntity(tuple(cells), Coverage(reader.slots))

@@ -9,9 +9,8 @@ from typing import Any
 import pytest
 
 from tests.support.features.memory_log import MemoryLog
+from tests.support.features.values import aggregate
 from tondo.features import Entity, FeatureView, Source, col, count, last
-from tondo.features.algebra.state import OpenCell
-from tondo.features.algebra.values import aggregate
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.memory import MemoryStore
@@ -87,8 +86,8 @@ class Bench:
         algebra = ViewAlgebra(view)
         at = self.clock.now() + 1
         (found,) = self.store.read([(view_id(view), key_bytes([key]) or b"")], at)
-        cells = [OpenCell(algebra.slots, blob) for blob in found.heads if blob is not None]
-        values = aggregate(list(enumerate(algebra.slots)), cells, at, None)
+        cells = [blob for blob in found.heads if blob is not None]
+        values = aggregate(algebra.slots, cells, at, None)
         return dict(zip((s.name for s in algebra.slots), values, strict=True))[name].value
 
     def head(self, view: FeatureView = VIEW) -> Head:

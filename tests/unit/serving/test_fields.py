@@ -3,9 +3,14 @@
 import pytest
 
 from tondo.features.errors import BadInput
-from tondo.serving.inputs.fields import compile_field, parse_time, read_fields, suggest_names
+from tondo.serving.inputs.fields import compile_field, parse_time, suggest_names
+from tondo.serving.inputs.rows import FieldReader
 
 NAN = float("nan")
+
+
+def read_fields(fields, row, label):
+    return FieldReader(fields, label).read(row)
 
 
 def read(dtype: str, value: object) -> object:

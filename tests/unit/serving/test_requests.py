@@ -4,7 +4,7 @@ import pytest
 
 import tondo.features as f
 from tondo.features.errors import BadInput
-from tondo.serving.inputs.body import MAX_ROWS, Row, parse_json, read_request
+from tondo.serving.inputs.body import MAX_ROWS, parse_json, read_request
 from tondo.serving.inputs.fields import compile_field
 from tondo.serving.inputs.plan import RequestShape, request_shape
 
@@ -12,7 +12,7 @@ from tondo.serving.inputs.plan import RequestShape, request_shape
 def test_one_object_is_one_row() -> None:
     """The short form is a request of one row."""
     request = read_request({"entities": {"a": 1}, "request": {"b": 2}})
-    assert request.rows == (Row({"a": 1}, {"b": 2}),)
+    assert [(row.entities, row.request) for row in request.rows] == [({"a": 1}, {"b": 2})]
     assert request.at is None
 
 

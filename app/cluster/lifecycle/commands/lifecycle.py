@@ -57,8 +57,8 @@ def up(
         else:
             summary = starting.up(platform(), address, on_progress)
     echo(summary)
-    if compiled.native is None:
-        print_note(f"warning: {compiled.MISSING_MESSAGE}. {compiled.BUILD_HINT}")
+    if not compiled.is_compiled():
+        print_note(f"warning: {compiled.INTERPRETED_MESSAGE}. {compiled.BUILD_HINT}")
     cluster = platform().cluster()
     if cluster is not None:
         if platform().settings.http.api != "off":

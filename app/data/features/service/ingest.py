@@ -58,7 +58,8 @@ from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
-from tondo.serving.inputs.fields import compile_field, read_fields
+from tondo.serving.inputs.fields import compile_field
+from tondo.serving.inputs.rows import FieldReader
 
 if TYPE_CHECKING:
     from tondo.features.offline.tables.maintenance import MaintainedLake
@@ -285,7 +286,7 @@ def read_request_row(
         else:
             expected_fields = [compile_field(name, dtypes[name]) for name in values]
             json_values = {name: _to_json_value(value) for name, value in values.items()}
-            row |= read_fields(expected_fields, json_values, kind)
+            row |= FieldReader(expected_fields, kind).read(json_values)
     return row
 
 

@@ -20,7 +20,7 @@ from tondo.app.installation.freshness_file import edit_freshness
 from tondo.app.installation.home import Home
 from tondo.app.installation.stores.installation import Installation
 from tondo.app.installation.stores.online import OnlineStores
-from tondo.features.algebra.state import NEVER
+from tondo.features.algebra.cells import NEVER
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Ints
 from tondo.features.definitions.derivations import upstream_sources

@@ -20,7 +20,7 @@ from tondo.app.models.batch.policy import Period
 from tondo.app.models.batch.service.models import BatchVersion, versions_of
 from tondo.app.operations.project_lookup import family_project
 from tondo.app.projects.apply import check_source_readable
-from tondo.features.algebra.state import NEVER
+from tondo.features.algebra.cells import NEVER
 from tondo.features.batch.timeline import format_time
 from tondo.features.definitions import periods
 from tondo.features.definitions.decoding import from_data

@@ -110,8 +110,10 @@ def _packages(platform: Installation) -> Iterator[CheckOutcome]:
 
 
 def _compiled_module(platform: Installation) -> Iterator[CheckOutcome]:
-    if compiled.native is None:
-        yield CheckOutcome("compiled module", NOTICE, compiled.MISSING_MESSAGE, compiled.BUILD_HINT)
+    if not compiled.is_compiled():
+        yield CheckOutcome(
+            "compiled module", NOTICE, compiled.INTERPRETED_MESSAGE, compiled.BUILD_HINT
+        )
 
 
 def _installed_version(name: str) -> str | None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 from itertools import chain
 from typing import Any
-from unittest.mock import patch
 
 import numpy as np
 import pytest
@@ -14,9 +13,7 @@ from tests.support.features.online_world import ASKED, COMPUTED, CUT, LIFE, OTHE
 from tests.support.logged import logged
 from tondo.features import col, ref
 from tondo.features.durations import HOUR
-from tondo.features.online import reader as reader_module
 from tondo.features.online.blocks import ServedBlock
-from tondo.features.online.reads import cache
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 from tondo.serving.inputs.degradation import compute_degradation
@@ -40,13 +37,12 @@ def world() -> World:
 
 
 def read(world: World, *members: Any, **options: Any) -> tuple[Any, list[Any]]:
-    """The answers for all rows together, and one by one from Python, all cached."""
+    """The answers for all rows together, and one by one, all cached."""
     reader = world.reader(*members, cache_us=LIFE, **options)
     q = [world.clock.now()] * len(ROWS)
     reader.read(ROWS, q)
     together = reader.read(ROWS, q)
-    with patch.object(reader_module, "native", None), patch.object(cache, "native", None):
-        alone = [reader.read([row], q[:1])[0] for row in ROWS]
+    alone = reader._read_rows(ROWS, q)
     return together, [replace(a, is_plain=b.is_plain) for a, b in zip(alone, together, strict=True)]
 
 

@@ -19,7 +19,6 @@ from tondo.app.governance.erasure.service.feature_values import cell_key_columns
 from tondo.features.algebra.bytes import BinaryWriter
 from tondo.features.algebra.decay import Decayed, weight_at
 from tondo.features.algebra.ranking import Mode
-from tondo.features.algebra.values import finish_partial
 from tondo.features.batch.bad_value_remarks import view_error_causes
 from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.plan import ViewPlan
@@ -123,7 +122,7 @@ def test_values_above_a_limit_are_errors(excess: int) -> None:
         assert compute(feature.fill_null(7), n=range(limit + excess)) == (None if excess else 0)
         causes = view_error_causes(ViewPlan.from_view("v", view_of(feature), ("k",), ("a",)))
         assert f"more than {limit:,}" in str(causes["v:a"])
-    state = finish_partial(Mode(), Mode().count_entries(range(10_000 + excess))).state
+    state = Mode().result(Mode().count_entries(range(10_000 + excess)))[1]
     assert state == ("error" if excess else "value")
 
 

@@ -19,7 +19,8 @@ from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.durations import DAY, FOREVER, HOUR, MINUTE, SECOND
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.reads.cache import CacheBudget, CachedEntity, CellCache
+from tondo.features.online.reads.cache import CacheBudget, CellCache
+from tondo.features.online.reads.entries import CachedEntity, Coverage
 from tondo.features.online.reads.invalidation import ChangeFeed
 from tondo.features.online.served import Position
 from tondo.features.online.store import Version
@@ -88,7 +89,7 @@ def entry(fetched: int, *, found: bool = True, version: int = 1, cut: int = 0) -
     """An entry of the cache."""
     opened = cells([("a", 1.0, 5)]) if found else []
     blobs, slots = tuple(blob for _, blob in opened), ViewAlgebra(VIEW).slots
-    return CachedEntity(blobs, slots, Position(version, cut), -1, cut - 1, 0, fetched)
+    return CachedEntity(blobs, Coverage(slots, Position(version, cut), -1, cut - 1, 0), fetched)
 
 
 def lives(cache: CellCache, key: bytes, fetched: int, most: int) -> int:

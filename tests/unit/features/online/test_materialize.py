@@ -7,10 +7,9 @@ from typing import Any
 import pytest
 
 from tests.support.features.materialize import NAME, SCHEMA, SOURCE, VIEW, bring, event, lake_of
+from tests.support.features.values import aggregate
 from tondo.features import FeatureView, Source, count
 from tondo.features.algebra.layouts import layout_of
-from tondo.features.algebra.state import OpenCell
-from tondo.features.algebra.values import aggregate
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.view_test import events_table
 from tondo.features.errors import BadInput, NotFound, Unavailable
@@ -25,12 +24,10 @@ def values(store: MemoryStore, key: str, q: int) -> dict[str, tuple[Any, str]]:
     """What the tail alone is worth."""
     (found,) = store.read([(NAME, key_bytes([key]) or b"")], q)
     slots = ViewAlgebra(VIEW).slots
-    cells = [] if found.tail is None else [OpenCell(slots, found.tail)]
+    cells = [] if found.tail is None else [found.tail]
     return {
         slot.name: tuple(value)
-        for slot, value in zip(
-            slots, aggregate(list(enumerate(slots)), cells, q, None), strict=True
-        )
+        for slot, value in zip(slots, aggregate(slots, cells, q, None), strict=True)
     }
 
 

@@ -1,4 +1,4 @@
-"""Views and events for testing the merges in the C extension."""
+"""Views and events for testing merges."""
 
 from __future__ import annotations
 
@@ -12,9 +12,7 @@ from tondo.features import col, count, mean
 from tondo.features.algebra.view import ViewAlgebra
 
 VIEW = view(sequence="seq")
-SUPPORTED = ViewAlgebra(
-    VIEW, {n: a for n, a in VIEW.aggregations.items() if not a.kind.startswith(("top", "approx"))}
-)
+ALL_KINDS = ViewAlgebra(VIEW)
 RETRACTABLE = ViewAlgebra(
     replace(
         VIEW,

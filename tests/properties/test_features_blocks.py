@@ -1,15 +1,13 @@
-"""The C kernel agrees with Python and the oracle, and survives damaged cells."""
+"""A block has the values of single rows and of the oracle, and damaged cells give errors."""
 
 import sys
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
 from functools import cache
-from itertools import product
 from math import ldexp
 from random import Random
 from types import SimpleNamespace
-from unittest.mock import patch
 
 import numpy as np
 import pyarrow as pa
@@ -19,28 +17,25 @@ from hypothesis import strategies as st
 
 import tondo.features as f
 from tests.support.features.engines import OPTIONS, TIMES, agrees, events, state_of, view
+from tests.support.features.entries import entry_of
 from tests.support.features.oracle import answer
+from tests.support.features.values import Value
 from tests.support.logged import logged
-from tondo.features.algebra.finishing import PythonRow
-from tondo.features.algebra.values import Value
+from tondo.features.algebra.rows import unpack_values, with_own_objects
 from tondo.features.algebra.view import ViewAlgebra, valid_events
 from tondo.features.batch.view_test import events_table
-from tondo.features.compiled import native
 from tondo.features.definitions.library import Library, resolve
-from tondo.features.durations import FOREVER
-from tondo.features.errors import BadInput, DamagedData
-from tondo.features.online.blocks import BlockColumn, ServedBlock
+from tondo.features.errors import DamagedData
+from tondo.features.online.block_matrix import BlockColumn, matrix_bytes
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.reads.cache import CacheBudget, CachedEntity, CellCache
 from tondo.features.online.reads.views import ViewReader
-from tondo.features.online.served import NOWHERE, Position
-from tondo.features.online.store import CacheOrigin, EntityCells, Head, Version
+from tondo.features.online.store import EntityCells, Head, Version
 from tondo.features.testing import ManualClock
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.keys import key_bytes
 from tondo.serving.inputs.degradation import NO_DEGRADATION
-from tondo.serving.inputs.fields import compile_field
-from tondo.serving.inputs.plan import RequestShape, request_shape
+from tondo.serving.inputs.plan import request_shape
 from tondo.serving.models.model import RespondingVersion, ScoreResult
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.package.batch_inputs import compile_batch
@@ -48,16 +43,6 @@ from tondo.training.package.columns import OTHER_CATEGORY, MatrixColumn, compile
 
 KEYS = [{"a": a, "b": b} for a in ("p", "q", "unknown", None) for b in (0, 0, 1)]
 LONG = 10**12
-
-
-@contextmanager
-def without_c():
-    modules = "features.online.reader", "features.online.reads.cache", "features.online.reads.views"
-    with ExitStack() as stack:
-        for module in (*modules, "serving.inputs.plan"):
-            stack.enter_context(patch(f"tondo.{module}.native", None))
-        stack.enter_context(patch(f"tondo.{modules[-1]}.FinishedRow", PythonRow))
-        yield
 
 
 def plan_of(made, names=("*",)):
@@ -83,7 +68,7 @@ def stored(made, rows, cut):
     return cells, max([cut, *(row.order[1] + 1 for row in rows)])
 
 
-def read_all(plan, cells, cut, times):
+def read_all(plan, cells, cut, times, read_rows=FeatureReader.read):
     version, heads = Version("v", 1, cut, 2), (Head(1, None, LONG),) * 2
 
     def read(entities, at):
@@ -91,7 +76,7 @@ def read_all(plan, cells, cut, times):
         return [EntityCells(version, tail, tuple(rest), heads) for tail, *rest in blobs]
 
     reader = FeatureReader(plan, SimpleNamespace(read=read), cache_us=LONG, clock=ManualClock(0))
-    return [reader.read(KEYS, [time] * len(KEYS)) for time in times]
+    return [read_rows(reader, KEYS, [time] * len(KEYS)) for time in times]
 
 
 def log_of(plan, results):
@@ -103,21 +88,20 @@ def log_of(plan, results):
 @given(
     events(), TIMES, st.lists(st.integers(0, 30_000), min_size=1, max_size=3), OPTIONS, st.data()
 )
-def test_blocks_equal_the_rows_of_python_and_the_oracle(rows, cut, delays, options, data):
+def test_blocks_equal_single_rows_and_the_oracle(rows, cut, delays, options, data):
     made = view(**options)
     plan = plan_of(
         made, data.draw(st.lists(st.sampled_from([*made.features]), min_size=1, unique=True))
     )
     cells, start = stored(made, rows, cut)
     times, reader = [start + delay for delay in delays], ViewReader(plan.views[0])
-    entry = CachedEntity(tuple(filter(None, cells.get(key_bytes(("p", 0)), ()))), reader.slots)
+    entry = entry_of(filter(None, cells.get(key_bytes(("p", 0)), ())), reader)
     reader.values(entry, times[-1])
     edges = entry.row.begins, entry.row.ends - 1, entry.row.ends, entry.row.begins - 1
     times += [time for time in edges if start <= time < LONG]
 
     results = read_all(plan, cells, cut, times)
-    with without_c():
-        expected = read_all(plan, cells, cut, times)
+    expected = read_all(plan, cells, cut, times, FeatureReader._read_rows)
     assert repr([[replace(row, is_plain=False) for row in each] for each in results]) == repr(
         expected
     )
@@ -142,18 +126,18 @@ def test_damaged_cells_give_values_or_errors(rows, cut, options, seed):
         noise = random.choice([random.randbytes(1), b"\xff" * 8, b"\xc8" + b"\x7f" * 8, b""])
         blob[place : place + len(noise) if noise else None] = noise
         with suppress(DamagedData):
-            values = reader.values(CachedEntity(tuple(map(bytes, blobs)), reader.slots), start)
+            values = reader.values(entry_of(map(bytes, blobs), reader), start)
             assert len(values) == len(reader.names)
 
 
-@given(st.binary(max_size=60), st.integers(-1, 3), st.integers(-1, 3))
+@given(st.binary(max_size=60), st.integers(1, 3), st.integers(-1, 3))
 def test_damaged_blocks_give_values_or_errors(data, width, column):
     with suppress(IndexError):
-        values = native.block_values(data, [1.5])
-        assert repr(native.block_values(*native.block_part(data, [1.5]))) == repr(values)
-    with suppress(IndexError, ValueError):
+        values = unpack_values(data, [1.5])
+        assert repr(unpack_values(*with_own_objects(data, [1.5]))) == repr(values)
+    with suppress(IndexError, TypeError):
         columns = BlockColumn(column), BlockColumn(0, column, codes={})
-        native.block_matrix(data, [1.5, ["a", None]], width, columns, bytearray(24))
+        matrix_bytes(data, [1.5, ["a", None]], width, columns)
 
 
 @given(st.integers(0, 2**32))
@@ -209,7 +193,7 @@ def sums():
 def test_sums_and_means_are_rounded_once(terms, exponent):
     (made, reader), numbers = sums(), [ldexp(m, e + exponent) for m, e in terms]
     cells, start = stored(made, [{"a": "p", "t": t, "x": x} for t, x in enumerate(numbers)], 2)
-    entry = CachedEntity(tuple(filter(None, *cells.values())), reader.slots)
+    entry = entry_of(filter(None, *cells.values()), reader)
     total = sum(map(Fraction, numbers))
     assert dict(zip(reader.names, reader.values(entry, start), strict=True)) == {
         "sum": (float(total), "value"),
@@ -217,66 +201,15 @@ def test_sums_and_means_are_rounded_once(terms, exponent):
     }
 
 
-def test_requests_are_read_or_refused_as_in_python():
-    time = "2025-01-01T00:00:00Z"
-    values = [None, True, 1, 2**63, 10**400, 1.5, float("nan"), "a", time, [1], {"a": 1}]
-    rows = [{"entities": {"k": "a"}, "request": {"x": value}} for value in values]
-    rows += [
-        rows[0] | {name: value} for name in (*rows[0], "at", "rows", "other") for value in values
-    ]
-    rows += [{"entities": {"k": "a"}}, {"entities": {"k": "a", "x": 1}}, ({"k": "a"}, {}), {}, []]
-    keys = [*values, "b", 1.0, "1"]
-    rows += [{"entities": {"k": a}, "request": {"x": None, "k": b}} for a in keys for b in keys]
-    rows += [{"request": {"x": None, "k": "a"}}, {"entities": {"k": "a"}, "request": {"k": "a"}}]
-    bodies = [
-        *rows,
-        *({"rows": [rows[0], row], **more} for row in rows for more in ({}, {"at": time})),
-    ]
-
-    def outcome(shape, body):
-        try:
-            return repr(shape.read(body, 7))
-        except BadInput as error:
-            return str(error)
-
-    dtypes = "bool", "int", "float", "str", "time", "list<float>", "map<str,int>"
-    for dtype, flag, key in product(dtypes, (False, True), ("str", "int")):
-        fields = (compile_field("k", key),), (compile_field("x", dtype, is_optional=flag),)
-        shared = fields[0] if flag else ()
-        shape = RequestShape("s", *fields, (), (), (), frozenset(), replay=flag, shared=shared)
-        with without_c():
-            expected = [outcome(shape, body) for body in bodies]
-        assert [outcome(shape, body) for body in bodies] == expected
-
-
 def test_a_large_request_lets_other_threads_run():
     """The interpreter switches threads whenever it starts a frame."""
     plan, frames = plan_of(sums()[0]), []
     store = SimpleNamespace(read=lambda keys, at: [EntityCells(Version("v", 1, 0))] * len(keys))
     reader = FeatureReader(plan, store, cache_us=LONG, clock=ManualClock(0))
-    sys.setprofile(lambda frame, event, _: frames.append((frame.f_code.co_filename, event)))
+    sys.setprofile(lambda frame, event, _: frames.append((frame.f_code.co_name, event)))
     try:
         rows, time = request_shape(plan).read({"rows": [{"entities": {"a": "p"}}] * 1_280}, 1)
         assert len(reader.read(rows, [time] * len(rows))) == 1_280
     finally:
         sys.setprofile(None)
-    assert frames.count(("<tondo>", "call")) == 3 * 10
-
-
-@given(st.integers(0, 2**32))
-def test_entries_are_cached_and_evicted_as_in_python(seed):
-    def fill():
-        choice, cache = Random(seed).choice, CellCache(CacheBudget(60))
-        times = 1, 999, 10**7 + 3, LONG
-        for _ in range(20):
-            origin = choice([None, CacheOrigin("L2", choice(times), choice(times))])
-            entry = CachedEntity(choice([(), (b"x",)]), None, choice([NOWHERE, Position(1, 0)]))
-            entry.through, entry.fetched, entry.origin = choice(times), choice(times), origin
-            keys = [(choice([0, 1]), choice([b"", b"a", b"\xff\x00key"])) for _ in range(3)]
-            entries = {key: replace(entry, size=choice([1, 20, 58])) for key in keys}
-            cache.put(entries, [(choice(times), choice(times)), (LONG, FOREVER)], choice([1, 2]))
-            yield repr(cache._entries), cache.size
-
-    with without_c():
-        expected = [*fill()]
-    assert [*fill()] == expected
+    assert frames.count(("share_gil", "call")) == 3 * 10

@@ -19,7 +19,7 @@ from typing import Any
 
 _PACKAGES = ("features", "serving", "training")
 _FLAGS = [
-    "-O3",
+    "-O2",
     "-g0",
     "-ffp-contract=off",  # on Arm, fused operations would round unlike the interpreter's
     "-fno-semantic-interposition",  # so that small functions are inlined
@@ -29,7 +29,7 @@ _SUFFIX = sysconfig.get_config_var("EXT_SUFFIX")
 
 def compile_modules(root: Path, folder: Path) -> None:
     """Replaces the contents of ``folder`` with the compiled modules of the tree at ``root``."""
-    runtime, lines = runpy.run_path(str(root / "features/compiled.py")), []
+    runtime, lines = runpy.run_path(str(root / "features/compiled/__init__.py")), []
     with TemporaryDirectory(dir=folder.parent) as scratch:
         result = Path(scratch, "new")
         result.mkdir()
@@ -99,7 +99,8 @@ def _with_mypyc(files: list[str]) -> list[Any]:
     from mypyc.build import mypycify
 
     # Names from the other modules have the type Any here. `make check` knows their types.
-    options = ["--config-file=", "--ignore-missing-imports", "--disable-error-code=attr-defined"]
+    options = ["--config-file=", "--no-site-packages", "--ignore-missing-imports"]
+    options.append("--disable-error-code=attr-defined")
     return mypycify([*options, *files], group_name="tondo.features.hot_paths")
 
 
@@ -113,5 +114,5 @@ def _with_cython(files: list[str]) -> list[Any]:
 _TRANSLATORS = {"mypyc": _with_mypyc, "Cython": _with_cython}
 
 if __name__ == "__main__":
-    clone = Path(__file__).resolve().parents[1]
+    clone = Path(__file__).resolve().parents[2]
     compile_modules(clone, clone / "features/extensions")

@@ -16,7 +16,7 @@ BUILD_HINT = (
     "In a clone, run make setup. Otherwise, install a C compiler and Python's headers, then build "
     "and install Tondo again."
 )
-_FEATURES = os.path.dirname(__file__)
+_FEATURES = os.path.dirname(os.path.dirname(__file__))
 FOLDER = os.path.join(_FEATURES, "extensions")
 CHECKSUMS = "checksums"
 """The file in ``FOLDER`` that has a line with the checksum and the path of each source."""
@@ -72,9 +72,3 @@ def is_compiled() -> bool:
 
 
 _finder = CompiledFinder(FOLDER, os.path.dirname(_FEATURES))
-
-native: object
-try:
-    from tondo.features import native  # type: ignore[attr-defined,no-redef]
-except ImportError:
-    native = None
