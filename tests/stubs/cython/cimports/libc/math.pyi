@@ -1,0 +1,2 @@
+from math import exp as exp
+from math import sqrt as sqrt
