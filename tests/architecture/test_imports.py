@@ -95,10 +95,12 @@ ONLY_HERE_MAY = {
     "training/language/": {"peft", "safetensors", "torch", "transformers"},
     "training/package/candidates/clusters": {"faiss"},
     "training/package/candidates/index": {"msgpack"},
+    "training/package/candidates/similarity": {"cython"},
     "training/package/candidates/tower": {"safetensors"},
     "training/trainers/modules/export": {"onnx_ir"},
     "training/package/binary": {"PIL"},
     "training/package/columns": {"tokenizers"},
+    "training/package/kernels": {"cython"},
     "training/trainers/pretrained": {"huggingface_hub"},
     "training/package/runtimes/": {
         *("lightgbm", "onnxmltools", "onnxruntime", "safetensors", "torch", "xgboost"),

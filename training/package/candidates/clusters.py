@@ -13,18 +13,16 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from tondo.features.compiled import native
 from tondo.features.errors import BadInput
 from tondo.features.system.extras import module_install_hint
 from tondo.training.package.arrays import Floats, Ints, Matrix
-from tondo.training.package.candidates.similarity import exact_scores
+from tondo.training.package.candidates.similarity import best_rows, choose_clusters
 
 LEVELS = 16
 _CLUSTER_RECALL, _RECALL = 0.98, 0.97
 """What calibration demands of the choice of clusters, and of the whole search."""
 _MAX_RISK, _MIN_SCANNED = 0.1, 10
 """However easy calibration was: the risk, and the items scanned for each one to find."""
-_BISECTIONS, _MAX_DEVIATIONS = 4, 6
 _QUERIES = 64
 _SAMPLES_PER_CLUSTER = 64
 _BATCH_ROWS = 16_384
@@ -56,42 +54,17 @@ class Clusters:
     risk: float = 0
 
     def rank(self, vector: Matrix, count: int, sizes: Ints) -> tuple[Ints, Floats]:
-        """Returns the clusters, best first, and the risk of stopping before each.
-
-        The estimate takes a cluster's scores to be normally distributed. So the effort adapts to
-        the query, and to a filter that leaves ``sizes`` items, perhaps none of them near.
-        """
-        means = exact_scores(self.centers, vector).astype(np.float64)
-        variance = exact_scores(self.covariance, vector) @ vector.astype(np.float64)
-        deviations = self.spreads.astype(np.float64) * np.sqrt(abs(variance)) + 1e-30
-
-        def count_above(score: float) -> Floats:
-            z = np.minimum((score - means) / deviations, _MAX_DEVIATIONS)
-            counts = sizes / (1 + np.exp(z * (1.6 + 0.07 * z * z)))  # nearly a normal tail
-            return np.asarray(np.where(z < _MAX_DEVIATIONS, counts, 0))
-
-        order = np.argsort(-means)
-        low = means[order[: sizes[order].cumsum().searchsorted(2 * count) + 1][-1]]
-        high = (means + 4 * deviations)[sizes > 0].max()
-        for _ in range(_BISECTIONS):  # finds the lowest score of the nearest items
-            middle = (low + high) / 2
-            low, high = (middle, high) if count_above(middle).sum() > count else (low, middle)
-        order = np.argsort((low - means) / deviations, kind="stable")
-        order = order[sizes[order] > 0]
-        remaining = count_above(low)[order[::-1]].cumsum()[::-1]
+        """Returns the non-empty clusters, best first, and the risk of stopping before each."""
+        arrays = self.centers, self.covariance, self.spreads, sizes, vector
+        order, _, counts = choose_clusters(*arrays, count, math.inf, 0)
+        remaining = counts[::-1].cumsum()[::-1]
         return order, remaining / remaining[0]
 
     def choose(self, vector: Matrix, count: int, sizes: Ints) -> tuple[Ints, Matrix]:
         """Returns the clusters to scan, and the scores of their centers."""
-        min_items = _MIN_SCANNED * count
-        if native is not None:
-            arrays = self.centers, self.covariance, self.spreads, sizes, vector
-            numbers, scores = native.choose_clusters(*arrays, count, min_items, self.risk)
-            return np.frombuffer(numbers, np.int64), np.frombuffer(scores, np.float32)
-        order, risks = self.rank(vector, count, sizes)
-        least = int(sizes[order].cumsum().searchsorted(min_items)) + 1
-        order = order[: max(least, int((risks >= self.risk).sum()))]
-        return order, exact_scores(self.centers[order], vector)
+        arrays = self.centers, self.covariance, self.spreads, sizes, vector
+        order, scores, _ = choose_clusters(*arrays, count, _MIN_SCANNED * count, self.risk)
+        return order, scores
 
 
 class Subset(NamedTuple):
@@ -146,7 +119,7 @@ class ClusterSearch:
 def build_search(vectors: Matrix, count: int) -> ClusterSearch | None:
     """Returns a calibrated search, or None if only an exact one is accurate enough."""
     faiss, random = _import_faiss(len(vectors)), np.random.default_rng(0)
-    is_nonzero = vectors.any(1)
+    vectors, is_nonzero = np.ascontiguousarray(vectors), vectors.any(1)
     if count * 16 > is_nonzero.sum():
         return None
     search = ClusterSearch(_compress(faiss, vectors, random))
@@ -164,9 +137,9 @@ def build_search(vectors: Matrix, count: int) -> ClusterSearch | None:
 
     def recall(query: Matrix, rows: Ints) -> float:
         """Compares scores, because items with equal vectors are equally good."""
-        lowest = exact_scores(vectors[rows], query).min()
-        scores = exact_scores(vectors[search.shortlist(query, count)], query)
-        return min(1, int((scores >= lowest).sum()) / count)
+        lowest = best_rows(vectors, rows, query, count)[1][-1]
+        _, scores = best_rows(vectors, search.shortlist(query, count), query, count)
+        return sum(score >= lowest for score in scores) / count
 
     length = 2 * count
     while length * 8 <= len(vectors):
