@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -12,7 +11,6 @@ from hypothesis import strategies as st
 from tondo.features.compiled import native
 from tondo.features.online.reads import views
 from tondo.features.values.keys import key_bytes, key_reader
-from tondo.training.package import columns
 
 KEYS = st.one_of(st.none(), st.booleans(), st.text(max_size=300), st.integers(-(2**63), 2**63 - 1))
 NUMBERS = st.one_of(
@@ -62,51 +60,3 @@ def test_results_are_parted_alike(data: st.DataObject) -> None:
         expected = views.build_splitter(places)(results)
     assert repr(found) == repr(expected)
     assert all(type(part) is list for part in (*found, *expected))
-
-
-@given(st.integers(1, 5).flatmap(lambda n: st.lists(st.tuples(*[NUMBERS] * n), min_size=1)))
-def test_rows_make_the_same_matrix(rows: list[tuple[Any, ...]]) -> None:
-    """With nulls, bools, and numbers beyond the range of the matrix."""
-    found = columns.matrix_from_rows(rows)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(columns, "native", None)
-        expected = columns.matrix_from_rows(rows)
-    np.testing.assert_array_equal(found, expected)
-    assert found.dtype == expected.dtype == np.float32
-
-
-@pytest.mark.parametrize("rows", [[(1.0,), (1.0, 2.0)], [("1",)], [(1.0,), None], [({},)]])
-def test_rows_that_make_no_matrix_are_refused(rows: list[Any]) -> None:
-    """None of their values ends up beside the matrix."""
-    with pytest.raises((TypeError, ValueError)):
-        columns.matrix_from_rows(rows)
-
-
-@given(st.data())
-def test_no_trees_lead_out_of_the_memory(data: st.DataObject) -> None:
-    """Whatever the arrays and matrices are, there is a score or an error."""
-    size = data.draw(st.integers(1, 8))
-
-    def numbers(low: int, high: int, dtype: type, length: int = size) -> Any:
-        drawn = data.draw(st.lists(st.integers(low, high), min_size=length, max_size=length))
-        return np.array(drawn, dtype=dtype)
-
-    choices = [(data.draw(st.integers(-1, 3)), 2, 2, bytes(4))] * data.draw(st.integers(0, 2))
-    scores = np.zeros(data.draw(st.integers(0, 70)))
-    matrix = numbers(-3, 3, np.float32, 2).repeat(len(scores)).reshape(-1, 2)
-    try:
-        trees = native.Trees(
-            numbers(-2, 9, np.int32),
-            numbers(-2, 9, np.int32),
-            numbers(-2, 2, np.float32),
-            numbers(-2, 2, np.float32, data.draw(st.sampled_from([size, 1]))),
-            np.zeros(data.draw(st.integers(0, 2)), np.float32),
-            data.draw(st.integers(-1, 9)),
-            data.draw(st.integers(-1, 20)),
-            True,
-            choices,
-        )
-        trees.predict(np.ascontiguousarray(matrix), data.draw(st.integers(-1, 3)), scores)
-    except ValueError, IndexError:
-        return
-    assert np.isfinite(scores).all()

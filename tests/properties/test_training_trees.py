@@ -11,7 +11,6 @@ import pytest
 import xgboost
 from hypothesis import example, given
 from hypothesis import strategies as st
-from safetensors.numpy import load_file
 
 from tondo.training.package.parity import (
     TOLERANCE,
@@ -20,7 +19,6 @@ from tondo.training.package.parity import (
     with_edge_cases,
 )
 from tondo.training.package.runtimes import open_runtime
-from tondo.training.package.runtimes.trees import CompiledTrees, TreesRuntime
 from tondo.training.package.runtimes.xgboost_trees import OBJECTIVE_TRANSFORMS
 from tondo.training.package.structure import check_structure
 
@@ -37,14 +35,12 @@ OBJECTIVES = {
 }
 
 
-def check_compiled(file: Path, matrix: Any) -> None:
-    """The compiled module gives exactly what NumPy gives, for many rows and for single ones."""
-    compiled, plain = CompiledTrees(load_file(file)), TreesRuntime(load_file(file))
-    expected = plain.predict(matrix)
-    np.testing.assert_array_equal(compiled.predict(matrix), expected)
+def check_single_rows(folder: Path, matrix: Any) -> None:
+    """A row has the same score alone as in a batch, though the trees are walked differently."""
+    trees = open_runtime("trees", folder)
+    expected = trees.predict(matrix)
     for row in range(0, len(matrix), 40):
-        one = matrix[row : row + 1]
-        np.testing.assert_array_equal(compiled.predict(one), expected[row : row + 1])
+        np.testing.assert_array_equal(trees.predict(matrix[row : row + 1]), expected[row : row + 1])
 
 
 def poisson_example(**parameters: object) -> Any:
@@ -106,11 +102,11 @@ def test_arrays_give_what_xgboost_gives(
     assert parity.served == "trees", parity
     check_structure("trees", folder / "trees.safetensors", columns + 1)
     asked = with_edge_cases(matrix, sizes)
-    native, trees = (open_runtime(kind, folder).predict(asked) for kind in ("xgboost", "trees"))
+    library, trees = (open_runtime(kind, folder).predict(asked) for kind in ("xgboost", "trees"))
     if OBJECTIVE_TRANSFORMS[objective] == "none":
-        np.testing.assert_array_equal(native, trees)
-    assert max_score_difference(native, trees, OBJECTIVE_TRANSFORMS[objective]) <= TOLERANCE
-    check_compiled(folder / "trees.safetensors", asked)
+        np.testing.assert_array_equal(library, trees)
+    assert max_score_difference(library, trees, OBJECTIVE_TRANSFORMS[objective]) <= TOLERANCE
+    check_single_rows(folder, asked)
 
 
 @given(

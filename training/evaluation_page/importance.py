@@ -20,7 +20,7 @@ from tondo.training.package.contributions import (
     feature_names,
     gain_fractions,
 )
-from tondo.training.package.runtimes.trees import CompiledTrees, RankedTrees
+from tondo.training.package.runtimes.trees import RankedTrees, TreesRuntime
 from tondo.training.scoring.metrics import Outcomes, measure
 from tondo.training.scoring.paired import metric_improvement
 
@@ -98,7 +98,7 @@ def _sample_size(runtime: Runtime, matrix: Matrix, column_count: int) -> int:
     sample = matrix[:_MIN_ROWS]
     # Trees run on this thread, and a wait for another thread must not shrink their sample.
     clock = (
-        time.thread_time if isinstance(runtime, CompiledTrees | RankedTrees) else time.perf_counter
+        time.thread_time if isinstance(runtime, RankedTrees | TreesRuntime) else time.perf_counter
     )
     start_time = clock()
     runtime.predict(sample)

@@ -20,7 +20,6 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.compiled import native
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.resolution import convert_output_units
 from tondo.features.errors import (
@@ -41,6 +40,7 @@ from tondo.features.values.naming import did_you_mean
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.binary import decode_binary
 from tondo.training.package.conversions import Conversion
+from tondo.training.package.kernels import matrix_from_rows
 from tondo.training.package.output_definitions import (
     OutputDefinitions,
 )
@@ -451,16 +451,6 @@ def _null_on_error(
             return None
 
     return evaluate_or_null
-
-
-def matrix_from_rows(rows: Sequence[RowValues]) -> Matrix:
-    """Converts rows of numbers, bools and None to a float32 matrix."""
-    if native is not None and rows:
-        matrix = np.empty((len(rows), len(rows[0])), np.float32)
-        native.fill(list(rows), matrix)
-        return matrix
-    # With an explicit dtype, NumPy converts None to NaN and bools to 0 and 1.
-    return narrowed(np.array(rows, dtype=np.float64))
 
 
 def _with_encoding(

@@ -27,7 +27,7 @@ from tondo.serving.tracing.replica import TracedApp
 from tondo.serving.web import ready_requests, short_requests
 from tondo.serving.web.access import FileKeyValidator
 from tondo.serving.web.shell import FastPathMiddleware
-from tondo.training.package.columns import matrix_from_rows
+from tondo.training.package.kernels import matrix_from_rows
 
 
 class Replica(Bench):

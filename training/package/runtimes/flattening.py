@@ -113,7 +113,7 @@ def _build_node_arrays(
         nodes = np.fromiter(virtual_columns, dtype=np.int64)
         column[nodes], split[nodes] = list(virtual_columns.values()), 0.5
     is_leaf = forest.left[order] == LEAF
-    # The value at 2 × columns is always -inf, less than the split of a leaf, which leads to itself.
+    # The value at 2 × columns is never at least a split, so a leaf leads to itself.
     return {
         "column": np.where(is_leaf, 2 * column_count, column[order]).astype(np.int32),
         "split": np.where(is_leaf, np.float32(np.inf), split[order]),
