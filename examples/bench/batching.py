@@ -38,7 +38,7 @@ _NETWORK: Mapping[str, Any] = {
 """The layers of all-MiniLM-L6-v2. Random weights are as fast as real ones, and need no download."""
 
 
-def measure_batching(client: Path, folder: Path, requests: int = 256, rounds: int = 3) -> Json:
+def measure_batching(folder: Path, requests: int = 256, rounds: int = 3) -> Json:
     """Returns ``values`` and ``ratios`` (with ÷ without batching) for short and longer texts.
 
     Each figure is the median of alternating rounds. Both parts are empty without PyTorch.
@@ -56,8 +56,8 @@ def measure_batching(client: Path, folder: Path, requests: int = 256, rounds: in
             bodies = [orjson.dumps({"request": {"text": text}}) for text in texts]
             batched_rounds, unbatched_rounds = [], []
             for _ in range(rounds):
-                batched_rounds.append(_measure_round(client, batched_url, bodies))
-                unbatched_rounds.append(_measure_round(client, unbatched_url, bodies))
+                batched_rounds.append(_measure_round(batched_url, bodies))
+                unbatched_rounds.append(_measure_round(unbatched_url, bodies))
             batched, unbatched = _summarize(batched_rounds), _summarize(unbatched_rounds)
             name = f"text_{shortest}_to_{longest}_tokens"
             values |= {f"{name}_batched": batched, f"{name}_unbatched": unbatched}
@@ -66,13 +66,13 @@ def measure_batching(client: Path, folder: Path, requests: int = 256, rounds: in
     return {"values": values, "ratios": ratios}
 
 
-def _measure_round(client: Path, url: str, bodies: Sequence[bytes]) -> Json:
+def _measure_round(url: str, bodies: Sequence[bytes]) -> Json:
     endpoint, median_body = (
         f"{url}/v1/models/text/predict",
         sorted(bodies, key=len)[len(bodies) // 2],
     )
-    lone = run_closed_loop(client, LoadTarget(endpoint, [median_body]), 1, _LONE_SECONDS)
-    peak = measure_peak_throughput(client, LoadTarget(endpoint, bodies), len(bodies), _CONNECTIONS)
+    lone = run_closed_loop(LoadTarget(endpoint, [median_body]), 1, _LONE_SECONDS)
+    peak = measure_peak_throughput(LoadTarget(endpoint, bodies), len(bodies), _CONNECTIONS)
     return {
         # Rejections are fast, and must not count as throughput.
         "requests_per_s": peak["requests_per_s"] * (1 - peak["errors"] / peak["requests"]),

@@ -28,7 +28,7 @@ from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.examples.bench.cpu import measure_cpu, serving_processes, total_cpu_seconds
 from tondo.examples.bench.deployed import deployed_target
-from tondo.examples.bench.load import OpenLoopLoad, build_client, run_open_loop
+from tondo.examples.bench.load import OpenLoopLoad, run_open_loop
 from tondo.examples.bench.processes import HOST
 from tondo.examples.bench.report import Json, build_report, resolve_size
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, hours, mean
@@ -207,12 +207,10 @@ def _measure_viewer_overhead(platform: Platform, cluster: Cluster) -> Json:
     """Measures CPU time per prediction, alternating with and without console users."""
     target, groups = deployed_target(platform), serving_processes(cluster)
     times_us: dict[bool, list[float]] = {False: [], True: []}
-    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
-        client = build_client(Path(folder))
-        for has_viewers in (False, True) * _ROUNDS:
-            with _simulate_viewers(cluster.http, target.key) if has_viewers else nullcontext():
-                usage = measure_cpu(lambda: run_open_loop(client, target, _LOAD), groups)
-            times_us[has_viewers].append(sum(usage.us_per_request(group) for group in groups))
+    for has_viewers in (False, True) * _ROUNDS:
+        with _simulate_viewers(cluster.http, target.key) if has_viewers else nullcontext():
+            usage = measure_cpu(lambda: run_open_loop(target, _LOAD), groups)
+        times_us[has_viewers].append(sum(usage.us_per_request(group) for group in groups))
     baseline_us, viewers_us = (round(float(np.median(times)), 1) for times in times_us.values())
     return {
         "alone_us": baseline_us,

@@ -30,7 +30,6 @@ from tondo.examples.bench.cpu import measure_cpu
 from tondo.examples.bench.load import (
     MAX_CONNECTIONS,
     LoadTarget,
-    build_client,
     require_complete,
     run_closed_loop,
 )
@@ -189,7 +188,7 @@ def _median_us(call: Callable[[Json], object], bodies: Sequence[Json]) -> float:
 
 def _measure_servers(file: Path, booster_file: Path, row: Any, bodies: Sequence[Json]) -> Json:
     folder, (port, bare_port) = file.parent, (find_free_port(), find_free_port())
-    client, onnx_file, home = build_client(folder), folder / FILES["onnx"], folder / "edge"
+    onnx_file, home = folder / FILES["onnx"], folder / "edge"
     convert_to_onnx(booster_file, onnx_file, row.shape[1])
     url, bare_url = f"http://{HOST}:{port}", f"http://{HOST}:{bare_port}/"
 
@@ -208,9 +207,7 @@ def _measure_servers(file: Path, booster_file: Path, row: Any, bodies: Sequence[
         key = (home / "keys" / "operator").read_text().strip()
         ours = LoadTarget(f"{url}/v1/models/{_FAMILY}/predict", [*map(orjson.dumps, bodies)], key)
         theirs = LoadTarget(bare_url, [orjson.dumps({"features": row[0].tolist()})])
-        rounds = [
-            (_cpu_us(client, ours, server), _cpu_us(client, theirs, bare)) for _ in range(_ROUNDS)
-        ]
+        rounds = [(_cpu_us(ours, server), _cpu_us(theirs, bare)) for _ in range(_ROUNDS)]
         memory_bytes = server.memory_info().rss
     serve_us, bare_us = map(statistics.median, zip(*rounds, strict=True))
     return {
@@ -221,8 +218,8 @@ def _measure_servers(file: Path, booster_file: Path, row: Any, bodies: Sequence[
     }
 
 
-def _cpu_us(client: Path, target: LoadTarget, server: psutil.Process) -> float:
+def _cpu_us(target: LoadTarget, server: psutil.Process) -> float:
     def load() -> Json:
-        return require_complete(run_closed_loop(client, target, MAX_CONNECTIONS, _LOAD_S))
+        return require_complete(run_closed_loop(target, MAX_CONNECTIONS, _LOAD_S))
 
     return measure_cpu(load, {"server": [server]}).us_per_request("server")

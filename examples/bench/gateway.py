@@ -26,7 +26,6 @@ from tondo.examples.bench.load import (
     MAX_CONNECTIONS,
     LoadTarget,
     OpenLoopLoad,
-    build_client,
     run_closed_loop,
     run_open_loop,
 )
@@ -69,14 +68,13 @@ def run(platform: Platform, size: int | None = None) -> Json:
     stream_count = resolve_size(size, STREAM_COUNT, 2 * CONCURRENCY, "streams")
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as temp_dir:
         folder = Path(temp_dir)
-        client = build_client(folder)
         with _run_arms(folder, platform.settings.bench.litellm_python) as arms:
-            request_stats = _measure_arms(client, arms)
+            request_stats = _measure_arms(arms)
             values = {
                 "requests": request_stats,
                 **_added_latency(request_stats),
-                **_measure_streaming(client, arms),
-                **_measure_memory(client, arms["ours"], stream_count),
+                **_measure_streaming(arms),
+                **_measure_memory(arms["ours"], stream_count),
                 "litellm": "measured" if "litellm" in arms else _NO_LITELLM_MESSAGE,
             }
     return build_report(
@@ -136,14 +134,12 @@ def _run_litellm(python: str, upstream: str, folder: Path) -> Iterator[ServerUnd
         yield ServerUnderTest(f"{url}/v1{_CHAT_PATH}", process_tree(process))
 
 
-def _measure_arms(client: Path, arms: Mapping[str, ServerUnderTest]) -> dict[str, Json]:
+def _measure_arms(arms: Mapping[str, ServerUnderTest]) -> dict[str, Json]:
     """Returns each server's median results over several rounds.
 
     The rounds are interleaved so that background load affects all servers equally.
     """
-    rounds = [
-        {name: _measure_arm(client, arm) for name, arm in arms.items()} for _ in range(_ROUNDS)
-    ]
+    rounds = [{name: _measure_arm(arm) for name, arm in arms.items()} for _ in range(_ROUNDS)]
     return {
         name: {
             key: round(statistics.median(round_stats[name][key] for round_stats in rounds), 1)
@@ -153,15 +149,15 @@ def _measure_arms(client: Path, arms: Mapping[str, ServerUnderTest]) -> dict[str
     }
 
 
-def _measure_arm(client: Path, arm: ServerUnderTest) -> dict[str, float]:
+def _measure_arm(arm: ServerUnderTest) -> dict[str, float]:
     """Load-tests one server with a single connection, then with concurrent connections."""
     target, seconds = arm.target(), _DURATION_S / _ROUNDS
-    run_closed_loop(client, target, MAX_CONNECTIONS, 0.2)
+    run_closed_loop(target, MAX_CONNECTIONS, 0.2)
     serial_stats, cpu_before = (
-        run_closed_loop(client, target, 1, seconds),
+        run_closed_loop(target, 1, seconds),
         total_cpu_seconds(arm.processes),
     )
-    parallel_stats = run_closed_loop(client, target, MAX_CONNECTIONS, seconds)
+    parallel_stats = run_closed_loop(target, MAX_CONNECTIONS, seconds)
     return {
         "p50_us": serial_stats["p50_us"],
         "p99_us": serial_stats["p99_us"],
@@ -184,17 +180,17 @@ def _added_latency(request_stats: Mapping[str, Json]) -> Json:
     }
 
 
-def _measure_streaming(client: Path, arms: Mapping[str, ServerUnderTest]) -> Json:
+def _measure_streaming(arms: Mapping[str, ServerUnderTest]) -> Json:
     """Measures completion and added latency of concurrent streams (64 words, 20 ms apart)."""
     stream_stats = {
-        name: measure_streams(client, arm, "m", 2 * CONCURRENCY)
+        name: measure_streams(arm, "m", 2 * CONCURRENCY)
         for name, arm in arms.items()
         if name != "echo"
     }
     gateway_stats, direct_stats = stream_stats["ours"], stream_stats["direct"]
     stats_by_length = {
-        "8 words": measure_streams(client, arms["ours"], "short", CONCURRENCY, at_once=8, words=8),
-        "64 words": measure_streams(client, arms["ours"], "m", 16, at_once=8),
+        "8 words": measure_streams(arms["ours"], "short", CONCURRENCY, at_once=8, words=8),
+        "64 words": measure_streams(arms["ours"], "m", 16, at_once=8),
     }
     return {
         "streams": CONCURRENCY if gateway_stats["whole"] == gateway_stats["requests"] else 0,
@@ -213,7 +209,6 @@ def _measure_streaming(client: Path, arms: Mapping[str, ServerUnderTest]) -> Jso
 
 
 def measure_streams(
-    client: Path,
     arm: ServerUnderTest,
     model: str,
     stream_count: int,
@@ -225,14 +220,14 @@ def measure_streams(
     Streams start at random times, so that their words do not arrive all at once.
     """
     load = OpenLoopLoad(at_once / _RAMP_UP_S, stream_count, at_once, words)
-    return run_open_loop(client, arm.target(model, stream=True), load)
+    return run_open_loop(arm.target(model, stream=True), load)
 
 
-def _measure_memory(client: Path, gateway: ServerUnderTest, stream_count: int) -> Json:
+def _measure_memory(gateway: ServerUnderTest, stream_count: int) -> Json:
     """Measures the gateway's memory growth between 20% and 100% of the streams."""
     warmup_count, rss_samples = stream_count // 5, []
     for count in (warmup_count, stream_count - warmup_count):
-        stats = measure_streams(client, gateway, "burst", count)
+        stats = measure_streams(gateway, "burst", count)
         if stats["whole"] < count:
             return {"memory_mb": f"{count - stats['whole']} of {count} streams were incomplete"}
         rss_samples.append(sum(process.memory_info().rss for process in gateway.processes))

@@ -1,19 +1,21 @@
-"""Builds and runs the HTTP load generator, which is written in C to minimize its CPU use."""
+"""Runs HTTP load tests, each in a process of its own."""
 
 from __future__ import annotations
 
 import json
-import shutil
+import pickle
 import signal
 import subprocess
+import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from pathlib import Path
 from urllib.parse import urlsplit
 
 from tondo.app.errors import Unavailable
+from tondo.examples.bench import load_generator
+from tondo.examples.bench.load_generator import Job
 from tondo.examples.bench.report import Json
 
 SEED = 5
@@ -46,23 +48,6 @@ class OpenLoopLoad:
     connections: int = 64
     words: int = 0
 
-    @property
-    def numbers(self) -> tuple[float, ...]:
-        """The command-line arguments for the load generator."""
-        return self.connections, self.requests / self.rate, self.rate, SEED, self.words
-
-
-def build_client(folder: Path) -> Path:
-    """Compiles the load generator; raises Unavailable if the machine has no C compiler."""
-    compiler = shutil.which("cc")
-    if compiler is None:
-        raise Unavailable(
-            "cannot build the load generator: no C compiler (cc) found", "Install gcc or clang."
-        )
-    source, client = Path(__file__).with_name("load.c"), folder / "load"
-    subprocess.run([compiler, "-O2", "-o", client, source, "-lm"], check=True)
-    return client
-
 
 def _request_bytes(target: LoadTarget, body: bytes) -> bytes:
     """Serializes an HTTP POST request."""
@@ -78,31 +63,27 @@ def _request_bytes(target: LoadTarget, body: bytes) -> bytes:
     return "\r\n".join([*lines, "", ""]).encode() + body
 
 
-def run_closed_loop(client: Path, target: LoadTarget, connections: int, seconds: float) -> Json:
+def run_closed_loop(target: LoadTarget, connections: int, seconds: float) -> Json:
     """Runs a closed-loop load test: each connection waits for a response before sending again."""
-    with _run_generator(client, target, (connections, seconds)) as process:
+    with _run_generator(_closed_loop_job(target, connections, seconds)) as process:
         return _read_result(process)
 
 
-def run_closed_loops(client: Path, target: LoadTarget, seconds: float) -> dict[int, Json]:
+def run_closed_loops(target: LoadTarget, seconds: float) -> dict[int, Json]:
     """Warms up the server, then measures it with one connection and with several."""
-    run_closed_loop(client, target, MAX_CONNECTIONS, 0.5)
-    return {
-        count: run_closed_loop(client, target, count, seconds) for count in (1, MAX_CONNECTIONS)
-    }
+    run_closed_loop(target, MAX_CONNECTIONS, 0.5)
+    return {count: run_closed_loop(target, count, seconds) for count in (1, MAX_CONNECTIONS)}
 
 
-def run_open_loop(client: Path, target: LoadTarget, load: OpenLoopLoad) -> Json:
+def run_open_loop(target: LoadTarget, load: OpenLoopLoad) -> Json:
     """Measures latency from each request's scheduled time. A missing response is an error."""
-    with _run_generator(client, target, load.numbers) as process:
+    with _run_generator(_open_loop_job(target, load)) as process:
         return _read_result(process)
 
 
-def measure_peak_throughput(
-    client: Path, target: LoadTarget, requests: int, connections: int
-) -> Json:
+def measure_peak_throughput(target: LoadTarget, requests: int, connections: int) -> Json:
     """Measures peak throughput by scheduling all requests at once. Ignore the latencies."""
-    return run_open_loop(client, target, OpenLoopLoad(_UNLIMITED_RATE, requests, connections))
+    return run_open_loop(target, OpenLoopLoad(_UNLIMITED_RATE, requests, connections))
 
 
 def require_complete(stats: Json) -> Json:
@@ -116,14 +97,12 @@ def require_complete(stats: Json) -> Json:
 
 
 @contextmanager
-def background_load(
-    client: Path, target: LoadTarget, load: OpenLoopLoad
-) -> Iterator[Callable[[], Json]]:
+def background_load(target: LoadTarget, load: OpenLoopLoad) -> Iterator[Callable[[], Json]]:
     """Runs a load in the background; the yielded function stops it and returns its results.
 
     The generator simulates remote clients, so it runs at idle CPU priority.
     """
-    with _run_generator(client, target, load.numbers, _IDLE_PRIORITY_PREFIX) as process:
+    with _run_generator(_open_loop_job(target, load), _IDLE_PRIORITY_PREFIX) as process:
         assert process.stdout is not None
         process.stdout.readline()  # wait until connected; stopping earlier gives no results
 
@@ -134,27 +113,35 @@ def background_load(
         yield stop
 
 
-@contextmanager
-def _run_generator(
-    client: Path, target: LoadTarget, arguments: Sequence[float], prefix: Sequence[str] = ()
-) -> Iterator[subprocess.Popen[bytes]]:
-    """Runs the load generator until the end of the block."""
+def _closed_loop_job(target: LoadTarget, connections: int, seconds: float) -> Job:
     parts = urlsplit(target.url)
-    connections, seconds, *extra_args = map(str, arguments)
-    with tempfile.NamedTemporaryFile(dir=client.parent) as file:
-        for body in target.bodies:
-            request = _request_bytes(target, body)
-            file.write(b"%d\n%s" % (len(request), request))
-        file.flush()
-        command = [
-            str(client),
-            str(parts.hostname),
-            str(parts.port),
-            connections,
-            seconds,
-            file.name,
-        ]
-        with subprocess.Popen([*prefix, *command, *extra_args], stdout=subprocess.PIPE) as process:
+    return {
+        "address": (str(parts.hostname), parts.port or 80),
+        "requests": [_request_bytes(target, body) for body in target.bodies],
+        "connections": connections,
+        "seconds": seconds,
+        "arrivals": None,
+        "words": 0,
+    }
+
+
+def _open_loop_job(target: LoadTarget, load: OpenLoopLoad) -> Job:
+    job = _closed_loop_job(target, load.connections, load.requests / load.rate)
+    job["arrivals"] = {"count": load.requests, "rate": load.rate, "seed": SEED}
+    job["words"] = load.words
+    return job
+
+
+@contextmanager
+def _run_generator(job: Job, prefix: Sequence[str] = ()) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs the load generator until the end of the block."""
+    if sys.platform != "linux":
+        raise Unavailable("the load generator needs Linux", "Run this benchmark on Linux.")
+    command = [*prefix, sys.executable, "-I", "-S", load_generator.__file__]
+    with tempfile.TemporaryFile() as file:
+        pickle.dump(job, file)
+        file.seek(0)
+        with subprocess.Popen(command, stdin=file, stdout=subprocess.PIPE) as process:
             try:
                 yield process
             finally:

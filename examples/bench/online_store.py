@@ -23,7 +23,7 @@ import orjson
 from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.examples.bench.load import MAX_CONNECTIONS, LoadTarget, build_client, run_closed_loops
+from tondo.examples.bench.load import MAX_CONNECTIONS, LoadTarget, run_closed_loops
 from tondo.examples.bench.online_servers import measure_cache, measure_cassandra
 from tondo.examples.bench.processes import HOST, run_server
 from tondo.examples.bench.report import Json, build_report, resolve_size
@@ -183,12 +183,11 @@ def _time_reads(
 
 def _measure_http(folder: Path, plan: ServicePlan, seconds: float) -> tuple[Json, float]:
     """Measures a replica over HTTP, and its throughput relative to an echo server."""
-    client = build_client(folder)
     bodies = [orjson.dumps({"entities": row}) for row in request_rows(plan, 200)]
     save_state(Home(folder).serving_state, DesiredState(services=(to_data(plan),), generation=1))
     with run_replica(folder) as url:
         replica_stats = run_closed_loops(
-            client, LoadTarget(f"{url}/v1/features/{plan.name}", bodies), seconds
+            LoadTarget(f"{url}/v1/features/{plan.name}", bodies), seconds
         )
     port = find_free_port()
     command = [
@@ -200,7 +199,7 @@ def _measure_http(folder: Path, plan: ServicePlan, seconds: float) -> tuple[Json
     ]
     url = f"http://{HOST}:{port}/"
     with run_server([*command, "--no-access-log", "--log-level=warning"], url):
-        echo_stats = run_closed_loops(client, LoadTarget(url, bodies), seconds)
+        echo_stats = run_closed_loops(LoadTarget(url, bodies), seconds)
     values = {
         "http": "a replica's handler under uvicorn, without Ray Serve and HAProxy",
         "http_req_per_s": replica_stats[MAX_CONNECTIONS]["requests_per_s"],

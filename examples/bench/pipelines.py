@@ -23,7 +23,7 @@ from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.examples.bench.arms import nothing
-from tondo.examples.bench.load import MAX_CONNECTIONS, LoadTarget, build_client, run_closed_loops
+from tondo.examples.bench.load import MAX_CONNECTIONS, LoadTarget, run_closed_loops
 from tondo.examples.bench.processes import HOST, run_server
 from tondo.examples.bench.report import Json, build_report, resolve_size
 from tondo.examples.bench.synthetic_replicas import run_replica
@@ -56,18 +56,18 @@ def run(platform: Platform, size: int | None = None) -> Json:
         pipeline = _build_pipeline()
         models = {"pipeline": fit_sklearn(pipeline, dataset), "nothing": _noop_model(dataset)}
         _install_models(folder / "home", dataset, models)
-        client, rows = build_client(folder), _request_payloads(dataset)
+        rows = _request_payloads(dataset)
         bodies = [orjson.dumps({"request": row}) for row in rows]
         with run_replica(folder / "home") as url:
             tondo_results = {
                 name: run_closed_loops(
-                    client, LoadTarget(f"{url}/v1/models/{name}/predict", bodies), _DURATION_S
+                    LoadTarget(f"{url}/v1/models/{name}/predict", bodies), _DURATION_S
                 )
                 for name in models
             }
-        fastapi_results = _measure_fastapi(client, folder / "pipeline.joblib", pipeline, rows)
+        fastapi_results = _measure_fastapi(folder / "pipeline.joblib", pipeline, rows)
         python = platform.settings.bench.mlserver_python
-        mlserver_rps = _measure_mlserver(client, python, folder / "mlserver") if python else None
+        mlserver_rps = _measure_mlserver(python, folder / "mlserver") if python else None
     p50_ms = {
         name: load_results[1]["p50_us"] / 1_000 for name, load_results in tondo_results.items()
     }
@@ -184,9 +184,7 @@ def _request_payloads(dataset: Dataset) -> list[dict[str, Any]]:
     return rows
 
 
-def _measure_fastapi(
-    client: Path, file: Path, pipeline: Any, rows: list[dict[str, Any]]
-) -> dict[int, Json]:
+def _measure_fastapi(file: Path, pipeline: Any, rows: list[dict[str, Any]]) -> dict[int, Json]:
     """Benchmarks the pipeline in FastAPI, sending its input columns by name."""
     import joblib
 
@@ -198,10 +196,10 @@ def _measure_fastapi(
     url = f"http://{HOST}:{port}"
     command = [sys.executable, "-m", "tondo.examples.bench.arms.own_server", str(file), str(port)]
     with run_server(command, f"{url}/docs"):
-        return run_closed_loops(client, LoadTarget(f"{url}/predict", bodies), _DURATION_S)
+        return run_closed_loops(LoadTarget(f"{url}/predict", bodies), _DURATION_S)
 
 
-def _measure_mlserver(client: Path, python: str, folder: Path) -> float:
+def _measure_mlserver(python: str, folder: Path) -> float:
     """Returns MLServer's requests per second for the no-op model, run in a worker process."""
     ports = {f"{name}_port": find_free_port() for name in ("http", "grpc", "metrics")}
     files = {
@@ -217,5 +215,5 @@ def _measure_mlserver(client: Path, python: str, folder: Path) -> float:
     target = LoadTarget(f"{url}/models/model/infer", [orjson.dumps({"inputs": [tensor]})])
     command = [str(Path(python).with_name("mlserver")), "start", str(folder)]
     with run_server(command, f"{url}/health/ready", PYTHONPATH=str(folder)):
-        load_results = run_closed_loops(client, target, _DURATION_S)
+        load_results = run_closed_loops(target, _DURATION_S)
     return float(load_results[MAX_CONNECTIONS]["requests_per_s"])

@@ -64,18 +64,16 @@ _COMPONENTS_BY_PATH: Mapping[str, str] = {
 _OTHER_COMPONENT = "event loop, network, Ray"
 
 
-def profile_predictions(
-    client: Path, target: LoadTarget, groups: Mapping[str, ProcessGroup]
-) -> Json:
+def profile_predictions(target: LoadTarget, groups: Mapping[str, ProcessGroup]) -> Json:
     """Returns CPU time per prediction (µs) by component, measured at half of peak load."""
-    rate = measure_peak_throughput(client, target, 6_000, MAX_CONNECTIONS)["requests_per_s"] / 2
+    rate = measure_peak_throughput(target, 6_000, MAX_CONNECTIONS)["requests_per_s"] / 2
     # Run the load longer than the profile to allow for py-spy's startup time.
     load = OpenLoopLoad(rate, round(1.3 * rate * _DURATION_S))
     replicas = groups["replicas"]
     with tempfile.TemporaryDirectory(prefix="tondo-profile-") as folder:
         files = {process.pid: Path(folder, str(process.pid)) for process in replicas}
         profilers = [_start_profiler(pid, file) for pid, file in files.items()]
-        usage = measure_cpu(lambda: run_open_loop(client, target, load), groups)
+        usage = measure_cpu(lambda: run_open_loop(target, load), groups)
         for profiler in profilers:
             profiler.wait()
         profiles = [file.read_text() for file in files.values() if file.exists()]

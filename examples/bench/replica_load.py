@@ -59,29 +59,23 @@ def run_two_tiers(folder: Path, rows: int) -> Iterator[TierTargets]:
         )
 
 
-def measure_flood(client: Path, tiers: TierTargets, requests: int) -> Json:
+def measure_flood(tiers: TierTargets, requests: int) -> Json:
     """Measures tier 1 p99 latency with and without a flood of tier 4 batches.
 
     Tier 1 receives single-row requests at half its capacity. In alternate runs, tier 4 also
     receives batches at ten times its capacity.
     """
-    batch_capacity = measure_peak_throughput(client, tiers.fourth, _BATCH_COUNT, 1)[
-        "requests_per_s"
-    ]
-    capacity = measure_peak_throughput(client, tiers.first, max(8, requests // 4), 8)[
-        "requests_per_s"
-    ]
+    batch_capacity = measure_peak_throughput(tiers.fourth, _BATCH_COUNT, 1)["requests_per_s"]
+    capacity = measure_peak_throughput(tiers.first, max(8, requests // 4), 8)["requests_per_s"]
     load, rate = OpenLoopLoad(capacity / 2, requests), _OVERLOAD_FACTOR * batch_capacity
     baseline_rounds, flood_rounds, completed_batches = [], [], 0
     for _ in range(_ROUNDS):
-        baseline_rounds.append(run_open_loop(client, tiers.first, load))
-        with background_load(
-            client, tiers.fourth, OpenLoopLoad(rate, round(rate * _MAX_FLOOD_S))
-        ) as stop:
-            flood_rounds.append(run_open_loop(client, tiers.first, load))
+        baseline_rounds.append(run_open_loop(tiers.first, load))
+        with background_load(tiers.fourth, OpenLoopLoad(rate, round(rate * _MAX_FLOOD_S))) as stop:
+            flood_rounds.append(run_open_loop(tiers.first, load))
             flood_stats = stop()
         completed_batches += flood_stats["requests"] - flood_stats["errors"]
-        measure_peak_throughput(client, tiers.fourth, 1, 1)  # wait for the backlog to drain
+        measure_peak_throughput(tiers.fourth, 1, 1)  # wait for the backlog to drain
     return {
         "tier1_requests": requests * _ROUNDS,
         "tier1_errors": sum(stats["errors"] for stats in (*baseline_rounds, *flood_rounds)),
@@ -98,7 +92,7 @@ def _p99_ms(rounds: Sequence[Json]) -> float:
     return float(statistics.median(stats["p99_us"] for stats in rounds)) / 1_000
 
 
-def measure_replica_scaling(client: Path, folder: Path, requests: int) -> Json:
+def measure_replica_scaling(folder: Path, requests: int) -> Json:
     """Measures CPU time (µs) per prediction with 1, 2 and 4 independent replicas.
 
     Each replica receives the same load.
@@ -111,17 +105,15 @@ def measure_replica_scaling(client: Path, folder: Path, requests: int) -> Json:
             urls = [stack.enter_context(run_replica(folder)) for _ in range(count)]
             group = psutil.Process().children(recursive=True)
             targets = [LoadTarget(f"{url}/v1/models/tier-1/predict", bodies) for url in urls]
-            warmup_stats = [
-                measure_peak_throughput(client, target, requests // 4, 8) for target in targets
-            ]
+            warmup_stats = [measure_peak_throughput(target, requests // 4, 8) for target in targets]
             load = load or OpenLoopLoad(_UTILIZATION * warmup_stats[0]["requests_per_s"], requests)
-            usage = measure_cpu(partial(_load_test_all, client, targets, load), {"replicas": group})
+            usage = measure_cpu(partial(_load_test_all, targets, load), {"replicas": group})
         values[f"cpu_us_with_{count}_replicas"] = usage.us_per_request("replicas")
     return values
 
 
-def _load_test_all(client: Path, targets: Sequence[LoadTarget], load: OpenLoopLoad) -> Json:
+def _load_test_all(targets: Sequence[LoadTarget], load: OpenLoopLoad) -> Json:
     """Load-tests all targets concurrently and returns the total request and error counts."""
     with ThreadPoolExecutor(len(targets)) as pool:
-        results = list(pool.map(lambda target: run_open_loop(client, target, load), targets))
+        results = list(pool.map(lambda target: run_open_loop(target, load), targets))
     return {key: sum(stats[key] for stats in results) for key in ("requests", "errors")}

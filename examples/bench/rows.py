@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from functools import partial
 from itertools import cycle, islice
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -26,13 +25,13 @@ _ARROW_MEDIA_TYPE = "application/vnd.apache.arrow.stream"
 
 
 def measure_formats(
-    client: Path, targets: Mapping[str, LoadTarget], group: ProcessGroup, requests: int = 300
+    targets: Mapping[str, LoadTarget], group: ProcessGroup, requests: int = 300
 ) -> Json:
     """Returns rows per CPU second for each format, plus the number of failed requests."""
     values: Json = {"rows_errors": 0}
     for name, target in targets.items():
         usage = measure_cpu(
-            partial(measure_peak_throughput, client, target, requests, 1), {"server": group}
+            partial(measure_peak_throughput, target, requests, 1), {"server": group}
         )
         errors = usage.measured["errors"]
         rows = ROWS_PER_REQUEST * (usage.measured["requests"] - errors)

@@ -33,7 +33,6 @@ from tondo.examples.bench.load import (
     SEED,
     LoadTarget,
     OpenLoopLoad,
-    build_client,
     measure_peak_throughput,
     run_closed_loops,
     run_open_loop,
@@ -84,33 +83,30 @@ def run(platform: Platform, size: int | None = None) -> Json:
     package, tondo_target = _load_champion(platform), deployed_target(platform)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as temp_dir:
         folder = Path(temp_dir)
-        client = build_client(folder)
         baselines = _configure_baselines(package, folder, platform.settings.bench.mlserver_python)
-        load_results, values = {"ours": run_closed_loops(client, tondo_target, _DURATION_S)}, Json()
+        load_results, values = {"ours": run_closed_loops(tondo_target, _DURATION_S)}, Json()
         for name, baseline in baselines.items():
             with run_server(baseline.command, baseline.ready) as process:
-                load_results[name] = run_closed_loops(client, baseline.target, _DURATION_S)
-                values |= _measure_baseline(
-                    client, name, baseline.target, process, load_results[name]
-                )
+                load_results[name] = run_closed_loops(baseline.target, _DURATION_S)
+                values |= _measure_baseline(name, baseline.target, process, load_results[name])
         groups = serving_processes(cluster)  # look up late: route changes restart HAProxy
         bare = baselines["bare"]
         with run_server(bare.command, bare.ready) as process:
             ours = Server(tondo_target, [*groups["replicas"], *groups["haproxy"]])
             tail_values, tail_ratios = compare_with_bare(
-                client, ours, Server(bare.target, [process]), _TAIL_REQUESTS
+                ours, Server(bare.target, [process]), _TAIL_REQUESTS
             )
-        values |= measure_sustained_load(client, tondo_target, groups, request_count)
+        values |= measure_sustained_load(tondo_target, groups, request_count)
         rss_sizes = [process.memory_info().rss for process in groups["replicas"]]
         values["replica_memory_bytes"] = max(rss_sizes)
-        values |= measure_formats(client, _batch_targets(package, tondo_target), groups["replicas"])
+        values |= measure_formats(_batch_targets(package, tondo_target), groups["replicas"])
         with run_two_tiers(folder / "tiers", _BATCH_SIZE) as tiers:
-            values |= measure_flood(client, tiers, p99_requests)
-        values |= measure_replica_scaling(client, folder / "counts", p99_requests)
+            values |= measure_flood(tiers, p99_requests)
+        values |= measure_replica_scaling(folder / "counts", p99_requests)
         store_values, store_ratios = measure_stores(
-            client, folder / "stores", platform.settings.online, p99_requests
+            folder / "stores", platform.settings.online, p99_requests
         )
-        batching = measure_batching(client, folder / "batching")
+        batching = measure_batching(folder / "batching")
         sequence_values, sequence_ratios = _measure_sequences(folder / "sequences")
     multi_model_stats = run_in_new_process(measure_models, max(100, round(scale * _MODEL_COUNT)))[
         "values"
@@ -168,8 +164,7 @@ def _measure_sequences(folder: Path) -> tuple[Json, Json]:
 def run_profile(platform: Platform) -> Json:
     """Profiles the deployed model's CPU time. Raises Unavailable if the platform is down."""
     groups = serving_processes(require_cluster(platform))
-    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
-        values = profile_predictions(build_client(Path(folder)), deployed_target(platform), groups)
+    values = profile_predictions(deployed_target(platform), groups)
     return {"name": "serving", "environment": describe_environment(("ray",)), "values": values}
 
 
@@ -257,7 +252,6 @@ def _configure_mlserver(python: str, model: Path, row: Sequence[float], folder: 
 
 
 def _measure_baseline(
-    client: Path,
     name: str,
     target: LoadTarget,
     process: psutil.Process,
@@ -266,20 +260,19 @@ def _measure_baseline(
     """Measures a baseline server's CPU time and tail latency under load."""
     request_count = round(load_results[MAX_CONNECTIONS]["requests_per_s"] * _DURATION_S)
     load_stats = measure_sustained_load(
-        client, target, {"server": process_tree(process)}, request_count, peak_divisor=1
+        target, {"server": process_tree(process)}, request_count, peak_divisor=1
     )
     metrics = ("cpu_us_per_prediction", "open_loop_p95_ms", "open_loop_p99_ms")
     values = {f"{name}_{metric}": load_stats[metric] for metric in metrics}
     if name == "bare":
         (body,) = target.bodies
         rows = orjson.dumps({"features": repeat_rows([orjson.loads(body)["features"]])})
-        batch_stats = measure_formats(client, {name: LoadTarget(target.url, [rows])}, [process])
+        batch_stats = measure_formats({name: LoadTarget(target.url, [rows])}, [process])
         values["rows_per_s_bare"] = batch_stats["rows_per_s_bare"]
     return values
 
 
 def measure_sustained_load(
-    client: Path,
     target: LoadTarget,
     groups: Mapping[str, ProcessGroup],
     requests: int,
@@ -291,12 +284,12 @@ def measure_sustained_load(
     processes.
     """
     peak_load = measure_cpu(
-        lambda: measure_peak_throughput(client, target, requests // peak_divisor, MAX_CONNECTIONS),
+        lambda: measure_peak_throughput(target, requests // peak_divisor, MAX_CONNECTIONS),
         groups,
     )
     rate = peak_load.measured["requests_per_s"] / 2
     steal_s = steal_time_s()
-    half_load = run_open_loop(client, target, OpenLoopLoad(rate, requests))
+    half_load = run_open_loop(target, OpenLoopLoad(rate, requests))
     steal_s = steal_time_s() - steal_s
     cpu_us = {name: peak_load.us_per_request(name) for name in groups}
     return {

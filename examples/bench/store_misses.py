@@ -32,14 +32,14 @@ _HITS, _MISSES = OpenLoopLoad(1_000, 1_000, 32), OpenLoopLoad(50, 50, 32)
 
 
 def measure_stores(
-    client: Path, folder: Path, settings: OnlineSettings, requests: int
+    folder: Path, settings: OnlineSettings, requests: int
 ) -> tuple[Json, dict[str, float | None]]:
     """Returns figures and ratios. A ratio is None if its store is not available."""
     with temporary_stores(folder, settings) as stores:
         for name, variables in stores.items():
             store = open_installation(folder / name, variables).online()
             rows = write_installation(folder / name, store, _VIEWS)
-        cpu_us = _measure_misses(client, folder, stores, rows, requests)
+        cpu_us = _measure_misses(folder, stores, rows, requests)
         values: Json = {f"{name}_miss_cpu_us": us for name, us in cpu_us.items()}
         ratios = {
             f"{name}_miss_cpu_vs_embedded": cpu_us[name] / cpu_us["embedded"]
@@ -49,7 +49,7 @@ def measure_stores(
         }
         ratios["cached_p99_during_pause"] = None
         if "redis" in stores:
-            values |= _measure_pause(client, folder / "redis", stores["redis"], rows)
+            values |= _measure_pause(folder / "redis", stores["redis"], rows)
             ratios["cached_p99_during_pause"] = (
                 values["cached_p99_with_pause_us"] / values["cached_p99_without_pause_us"]
             )
@@ -57,7 +57,7 @@ def measure_stores(
 
 
 def _measure_misses(
-    client: Path, folder: Path, stores: Mapping[str, Variables], rows: Rows, requests: int
+    folder: Path, stores: Mapping[str, Variables], rows: Rows, requests: int
 ) -> dict[str, float]:
     """Returns the replica's CPU time (µs) per prediction with each store, without a cache."""
     cpu_us: dict[str, list[float]] = {name: [] for name in stores}
@@ -70,7 +70,7 @@ def _measure_misses(
             )
             replicas[name] = [*set(psutil.Process().children()) - others]
             loads[name] = partial(
-                measure_peak_throughput, client, _target(url, rows), requests, _CONNECTIONS
+                measure_peak_throughput, _target(url, rows), requests, _CONNECTIONS
             )
             loads[name]()
         for _ in range(_ROUNDS):
@@ -81,7 +81,7 @@ def _measure_misses(
     return {name: median(rounds) for name, rounds in cpu_us.items()}
 
 
-def _measure_pause(client: Path, home: Path, variables: Variables, rows: Rows) -> Json:
+def _measure_pause(home: Path, variables: Variables, rows: Rows) -> Json:
     """Measures cache hits for a second, beside misses that Redis does or does not hold up."""
     import redis
 
@@ -93,14 +93,12 @@ def _measure_pause(client: Path, home: Path, variables: Variables, rows: Rows) -
         ThreadPoolExecutor(1) as pool,
     ):
         hits = _target(url, rows)
-        measure_peak_throughput(client, hits, 2 * len(rows), _CONNECTIONS)
+        measure_peak_throughput(hits, 2 * len(rows), _CONNECTIONS)
         for run, pause_ms in enumerate([0, _PAUSE_MS] * _ROUNDS):
             new_rows = [dict.fromkeys(rows[0], f"{run}-{n}") for n in range(_MISSES.requests)]
             server.client_pause(pause_ms)
-            misses = pool.submit(run_open_loop, client, _target(url, new_rows), _MISSES)
-            hit_p99s[pause_ms].append(
-                require_complete(run_open_loop(client, hits, _HITS))["p99_us"]
-            )
+            misses = pool.submit(run_open_loop, _target(url, new_rows), _MISSES)
+            hit_p99s[pause_ms].append(require_complete(run_open_loop(hits, _HITS))["p99_us"])
             slowest_misses.append(misses.result()["max_us"])
     return {
         "cached_p99_without_pause_us": median(hit_p99s[0]),

@@ -26,7 +26,6 @@ from tondo.examples.bench.load import (
     SEED,
     LoadTarget,
     OpenLoopLoad,
-    build_client,
     measure_peak_throughput,
     run_open_loop,
 )
@@ -51,7 +50,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         tempfile.TemporaryDirectory(prefix="tondo-", dir="/tmp") as folder,
         temporary_stores(Path(folder), platform.settings.online) as stores,
     ):
-        sandbox, client = create_sandbox(Path(folder)), build_client(Path(folder))
+        sandbox = create_sandbox(Path(folder))
         _deploy_template(sandbox)
         _ingest_customers(sandbox, entities, platform.clock.now())
         if "cassandra" in stores:
@@ -64,7 +63,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
                 with_store.run("tondo", "features", "materialize", "buying", "returning", "--full")
             try:
                 with_store.run("tondo", "up")
-                results[name] = _measure(client, with_store, entities)
+                results[name] = _measure(with_store, entities)
             finally:
                 with_store.run("tondo", "down")
             check = orjson.loads(
@@ -111,7 +110,7 @@ def _ingest_customers(sandbox: Sandbox, entities: int, now: int) -> None:
         sandbox.run("tondo", "features", "ingest", source, str(path))
 
 
-def _measure(client: Path, sandbox: Sandbox, entities: int) -> Json:
+def _measure(sandbox: Sandbox, entities: int) -> Json:
     platform, rng = sandbox.platform(), random.Random(SEED)
     cluster, key = require_cluster(platform), platform.home.operator_key.read_text().strip()
     requests = min(_MAX_REQUESTS, entities // 4)
@@ -125,15 +124,15 @@ def _measure(client: Path, sandbox: Sandbox, entities: int) -> Json:
         )
 
     cached = [unseen.pop() for _ in range(requests)]
-    measure_peak_throughput(client, target(cached), 2 * requests, _CONNECTIONS)
+    measure_peak_throughput(target(cached), 2 * requests, _CONNECTIONS)
     rounds, steal_s = [], steal_time_s()
     for _ in range(_ROUNDS):
         mixed = [each if rng.random() < _HIT_RATE else unseen.pop() for each in cached]
-        rounds.append(run_open_loop(client, target(mixed), OpenLoopLoad(_RATE, requests)))
+        rounds.append(run_open_loop(target(mixed), OpenLoopLoad(_RATE, requests)))
     steal_s = steal_time_s() - steal_s
     misses = target(unseen[:requests])
     peak = measure_cpu(
-        lambda: measure_peak_throughput(client, misses, requests, _CONNECTIONS),
+        lambda: measure_peak_throughput(misses, requests, _CONNECTIONS),
         serving_processes(cluster),
     )
     return {

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
@@ -21,17 +20,15 @@ class Server(NamedTuple):
     processes: ProcessGroup
 
 
-def compare_with_bare(
-    client: Path, ours: Server, bare: Server, requests: int
-) -> tuple[Json, dict[str, float]]:
+def compare_with_bare(ours: Server, bare: Server, requests: int) -> tuple[Json, dict[str, float]]:
     """Returns both servers' medians over five open-loop runs at ``RATE``, and their ratios."""
     servers, steal_s = {"ours": ours, "bare": bare}, steal_time_s()
     runs: dict[str, list[Json]] = {name: [] for name in servers}
     for server in servers.values():
-        _run(client, server, requests // 10)
+        _run(server, requests // 10)
     for _ in range(_ROUNDS):
         for name, server in servers.items():
-            runs[name].append(_run(client, server, requests))
+            runs[name].append(_run(server, requests))
     values: Json = {"fixed_rate_stolen_cpu_s": round(steal_time_s() - steal_s, 2)}
     values["fixed_rate_errors"] = sum(run["errors"] for each in runs.values() for run in each)
     ratios = {}
@@ -42,7 +39,7 @@ def compare_with_bare(
     return values, ratios
 
 
-def _run(client: Path, server: Server, requests: int) -> Json:
+def _run(server: Server, requests: int) -> Json:
     load = OpenLoopLoad(RATE, requests)
-    usage = measure_cpu(lambda: run_open_loop(client, server.target, load), {"": server.processes})
+    usage = measure_cpu(lambda: run_open_loop(server.target, load), {"": server.processes})
     return usage.measured | {"cpu_us": usage.us_per_request("")}

@@ -2,24 +2,28 @@
 
 from __future__ import annotations
 
+import socket
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
+from dataclasses import replace
+from http.client import parse_headers
 from socketserver import StreamRequestHandler, ThreadingTCPServer
 
 import pytest
 
 from tests.support.app.installation import wait_until
+from tondo.app.errors import Unavailable
 from tondo.examples.bench.gateway import ServerUnderTest, measure_streams, run_model_server
 from tondo.examples.bench.load import (
     LoadTarget,
     OpenLoopLoad,
     background_load,
-    build_client,
+    measure_peak_throughput,
     run_closed_loop,
     run_open_loop,
 )
+from tondo.examples.bench.load_generator import _Response
 
 pytestmark = pytest.mark.thorough
 
@@ -34,14 +38,8 @@ LONG = [b"HTTP/1.1 200 OK\r\ncontent-length: 200000\r\n\r\n", bytes(200_000)]
 REFUSED = [b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\n\r\n"]
 
 
-@pytest.fixture(scope="module")
-def client(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The load generator, compiled."""
-    return build_client(tmp_path_factory.mktemp("client"))
-
-
 @contextmanager
-def serving(parts: list[bytes]) -> Iterator[tuple[int, list[int]]]:
+def serving(parts: list[bytes], keep_alive: bool = True) -> Iterator[tuple[int, list[int]]]:
     """A server that gives this answer, part by part; its port, and a place for every request."""
     asked: list[int] = []
 
@@ -53,11 +51,11 @@ def serving(parts: list[bytes]) -> Iterator[tuple[int, list[int]]]:
             with suppress(ConnectionError):
                 while self.rfile.readline():
                     self._answer()
+                    if not keep_alive:
+                        return
 
         def _answer(self) -> None:
-            while self.rfile.readline().strip():
-                pass
-            self.rfile.read(2)
+            self.rfile.read(int(parse_headers(self.rfile)["Content-Length"]))
             asked.append(1)
             for part in parts:
                 self.wfile.write(part)
@@ -80,35 +78,74 @@ def target(port: int) -> LoadTarget:
 
 
 @pytest.mark.parametrize("parts", [SIZED, CHUNKED, LONG], ids=["sized", "chunked", "long"])
-def test_an_answer_in_parts_counts_once(client: Path, parts: list[bytes]) -> None:
+def test_an_answer_in_parts_counts_once(parts: list[bytes]) -> None:
     """Every request has one answer, but for those under way at the end; none is an error."""
     with serving(parts) as (port, asked):
-        measured = run_closed_loop(client, target(port), 2, 0.3)
+        measured = run_closed_loop(target(port), 2, 0.3)
     assert measured["requests"] > 0
     assert (measured["errors"], measured["reconnects"]) == (0, 0)
     assert len(asked) - 2 <= measured["requests"] <= len(asked)
 
 
-def test_what_is_not_200_is_an_error(client: Path) -> None:
+def test_what_is_not_200_is_an_error() -> None:
     """A refusal is counted, not taken for an answer."""
     with serving(REFUSED) as (port, _):
-        measured = run_closed_loop(client, target(port), 2, 0.3)
+        measured = run_closed_loop(target(port), 2, 0.3)
     assert measured["errors"] == measured["requests"] > 0
 
 
-def test_who_waits_for_a_connection_waits_for_an_answer(client: Path) -> None:
+def test_who_waits_for_a_connection_waits_for_an_answer() -> None:
     """Everybody is due at once and asked one by one: the last has waited for all the others."""
     with serving(SIZED) as (port, asked):
-        measured = run_open_loop(client, target(port), OpenLoopLoad(1e6, 50, connections=1))
+        measured = run_open_loop(target(port), OpenLoopLoad(1e6, 50, connections=1))
     assert (measured["requests"], measured["errors"], len(asked)) == (50, 0, 50)
     assert measured["max_us"] > 1e6 * measured["seconds"] / 2
 
 
-def test_a_flood_is_ended(client: Path) -> None:
+def test_an_open_loop_keeps_to_its_rate() -> None:
+    with serving(SIZED) as (port, _):
+        measured = run_open_loop(target(port), OpenLoopLoad(400, 200))
+    assert (measured["requests"], measured["errors"]) == (200, 0)
+    assert 0.4 < measured["seconds"] < 10
+    assert 0 < measured["client_cpu_s"] < measured["seconds"] / 2  # it sleeps between requests
+
+
+def test_a_request_larger_than_the_send_buffer_is_sent_whole() -> None:
+    with serving(SIZED) as (port, _):
+        measured = measure_peak_throughput(replace(target(port), bodies=[bytes(1 << 24)]), 3, 1)
+    assert (measured["requests"], measured["errors"]) == (3, 0)
+
+
+def test_a_dropped_request_is_an_error_and_the_load_goes_on() -> None:
+    with serving(SIZED[:2], keep_alive=False) as (port, _):
+        measured = measure_peak_throughput(target(port), 5, 2)
+    assert (measured["requests"], measured["errors"], measured["reconnects"]) == (0, 5, 5)
+
+
+def test_a_server_that_is_gone_is_reported() -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        with pytest.raises(Unavailable, match="load generator failed"):
+            run_closed_loop(target(closed.getsockname()[1]), 1, 0.1)
+
+
+@pytest.mark.parametrize("level", [0, 2])
+def test_a_response_is_understood_wherever_it_is_split(level: int) -> None:
+    body = b'{"degradation":{"level":%d}}' % level
+    sized = b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
+    chunked = CHUNKED[0] + b"%x\r\n%s\r\n0\r\n\r\n" % (len(body), body)
+    for text in (sized, chunked):
+        for split in range(1, len(text)):
+            response = _Response()
+            assert [response.feed(text[:split]), response.feed(text[split:])] == [False, True]
+            assert (response.is_ok, response.is_degraded) == (True, level > 0)
+
+
+def test_a_flood_is_ended() -> None:
     """Load in the background tells what came of it; what was still to come is no error."""
     with (
         serving(SIZED) as (port, asked),
-        background_load(client, target(port), OpenLoopLoad(100, 1_000_000, connections=2)) as ended,
+        background_load(target(port), OpenLoopLoad(100, 1_000_000, connections=2)) as ended,
     ):
         wait_until(lambda: asked, 60, "a request")
         measured = ended()
@@ -116,13 +153,13 @@ def test_a_flood_is_ended(client: Path) -> None:
     assert measured["errors"] == 0
 
 
-def test_streams_are_whole_or_not(client: Path) -> None:
+def test_streams_are_whole_or_not() -> None:
     """A stream counts with all its words; one with fewer, or with an error in its place, not."""
     with run_model_server() as url:
 
         def read(path: str) -> dict[str, int]:
             arm = ServerUnderTest(f"{url}{path}/chat/completions")
-            return measure_streams(client, arm, "m", 50, at_once=8, words=16)
+            return measure_streams(arm, "m", 50, at_once=8, words=16)
 
         whole = read("/16/1")
         assert (whole["requests"], whole["whole"]) == (50, 50)

@@ -3,7 +3,6 @@
 import pytest
 
 from tondo.app.installation.compose import open_platform
-from tondo.examples.bench.load import build_client
 from tondo.examples.bench.registry import run_bench
 from tondo.examples.bench.store_misses import measure_stores
 
@@ -11,7 +10,7 @@ from tondo.examples.bench.store_misses import measure_stores
 @pytest.mark.release
 def test_a_paused_redis_delays_only_misses(tondo_home, tmp_path):
     settings = open_platform().settings.online
-    values, ratios = measure_stores(build_client(tmp_path), tmp_path / "stores", settings, 1_000)
+    values, ratios = measure_stores(tmp_path / "stores", settings, 1_000)
     assert values["cached_p99_with_pause_us"] < 150_000 < values["slowest_miss_with_pause_us"]
     assert ratios["redis_miss_cpu_vs_embedded"] > 0
     assert ratios["cassandra_miss_cpu_vs_embedded"] is None

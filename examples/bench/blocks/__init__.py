@@ -21,7 +21,6 @@ from tondo.examples.bench.cpu import serving_processes
 from tondo.examples.bench.deployed import require_cluster
 from tondo.examples.bench.load import (
     LoadTarget,
-    build_client,
     require_complete,
     run_closed_loop,
 )
@@ -50,15 +49,14 @@ def run(platform: Platform, size: int | None = None) -> Json:
         rounds = [
             in_process.measure_round(file, booster, matrix, entities, n) for n in range(_ROUNDS)
         ]
-        client = build_client(sandbox.folder)
         try:
             sandbox.run("tondo", "up")
             sandbox.run("tondo", "wait", "Deployment/rank", "--for", "Ready")
-            loads = _measure_servers(client, sandbox, trees, np.nan_to_num(matrix[0]))
+            loads = _measure_servers(sandbox, trees, np.nan_to_num(matrix[0]))
         finally:
             sandbox.run("tondo", "down")
         home = sandbox.platform().home.root
-        figures = lookups.measure(client, home, platform.settings, entities, _ROUNDS)
+        figures = lookups.measure(sandbox.folder, home, platform.settings, entities, _ROUNDS)
     figures |= {n: median(each[n] for each in runs) for runs in (rounds, loads) for n in runs[0]}
     return build_report(
         "blocks",
@@ -70,9 +68,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def _measure_servers(
-    client: Path, sandbox: Sandbox, trees: Path, row: Any
-) -> list[dict[str, float]]:
+def _measure_servers(sandbox: Sandbox, trees: Path, row: Any) -> list[dict[str, float]]:
     platform, port, onnx_file = sandbox.platform(), find_free_port(), sandbox.folder / FILES["onnx"]
     cluster = require_cluster(platform)
     convert_to_onnx(trees, onnx_file, len(row))
@@ -81,14 +77,14 @@ def _measure_servers(
     target = LoadTarget(f"{cluster.http}/v1/models/{FAMILY}/predict", bodies, key)
     command = [sys.executable, "-m", "tondo.examples.bench.arms.bare", str(onnx_file), str(port)]
     with run_server(command, url := f"http://{HOST}:{port}/") as process:
-        require_complete(run_closed_loop(client, target, 1, 1.0))
+        require_complete(run_closed_loop(target, 1, 1.0))
         groups = serving_processes(cluster)
         ours = Server(target, [*groups["replicas"], *groups["haproxy"]])
         bare = Server(LoadTarget(url, [orjson.dumps({"features": row.tolist()})]), [process])
         with proxied.run_proxy(groups["haproxy"][0], sandbox.folder, port) as proxy_url:
             behind_proxy = replace(bare.target, url=proxy_url)
             # Latency first: after a saturated run, the log's writer has a backlog.
-            rounds = [proxied.measure_round(client, target, behind_proxy) for _ in range(_ROUNDS)]
+            rounds = [proxied.measure_round(target, behind_proxy) for _ in range(_ROUNDS)]
         for measure in (saturation.measure_steady_round, saturation.measure_round):
-            rounds = [each | measure(client, ours, bare) for each in rounds]
+            rounds = [each | measure(ours, bare) for each in rounds]
         return rounds

@@ -30,18 +30,18 @@ Servers = dict[int, Server]
 
 
 def measure(
-    client: Path, home: Path, settings: Settings, entities: int, rounds: int
+    folder: Path, home: Path, settings: Settings, entities: int, rounds: int
 ) -> dict[str, float]:
     """Returns medians of alternating rounds. ``home`` must have served the model before."""
     with ExitStack() as stack:
-        stores = stack.enter_context(temporary_stores(client.parent / "stores", settings.online))
+        stores = stack.enter_context(temporary_stores(folder / "stores", settings.online))
         servers = {name: _start_replica(stack, home, own, entities) for name, own in stores.items()}
         for name in stores.keys() - {"cassandra"} if settings.bench.feast_python else ():
-            command = [settings.bench.feast_python, "-P", str(_FEAST_SCRIPT), str(client.parent)]
+            command = [settings.bench.feast_python, "-P", str(_FEAST_SCRIPT), str(folder)]
             servers[f"feast_{name}"] = _start_feast(stack, command, stores[name], entities)
         runs = [
             {
-                (name, size): _cpu_us(client, servers[name][size], size)
+                (name, size): _cpu_us(servers[name][size], size)
                 for name in servers
                 for size in _LOADS
             }
@@ -55,8 +55,8 @@ def measure(
     return figures
 
 
-def _cpu_us(client: Path, server: Server, size: int) -> float:
-    load = partial(measure_peak_throughput, client, server.target, *_LOADS[size])
+def _cpu_us(server: Server, size: int) -> float:
+    load = partial(measure_peak_throughput, server.target, *_LOADS[size])
     usage = measure_cpu(load, {"": server.processes})
     require_complete(usage.measured)
     return usage.us_per_request("") / size

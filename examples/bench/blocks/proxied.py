@@ -40,12 +40,12 @@ def run_proxy(haproxy: psutil.Process, folder: Path, server_port: int) -> Iterat
         yield url
 
 
-def measure_round(client: Path, ours: LoadTarget, bare: LoadTarget) -> dict[str, float]:
+def measure_round(ours: LoadTarget, bare: LoadTarget) -> dict[str, float]:
     """Returns the p95 of both at half of the bare server's capacity."""
-    rate = run_closed_loop(client, bare, _CONNECTIONS, 1.0)["requests_per_s"] / 2
+    rate = run_closed_loop(bare, _CONNECTIONS, 1.0)["requests_per_s"] / 2
     load = OpenLoopLoad(rate, round(rate * _SECONDS))
     own_us, bare_us = (
-        require_complete(run_open_loop(client, each, load))["p95_us"] for each in (ours, bare)
+        require_complete(run_open_loop(each, load))["p95_us"] for each in (ours, bare)
     )
     return {
         "half_load_per_s": rate,

@@ -13,7 +13,6 @@ from tondo.examples.bench.load import (
     MAX_CONNECTIONS,
     LoadTarget,
     OpenLoopLoad,
-    build_client,
     require_complete,
     run_closed_loop,
     run_open_loop,
@@ -33,7 +32,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     """Reports the medians of several rounds with ``size`` items, on a platform of its own."""
     items = resolve_size(size, _ITEMS, 2 * TRAINING_ITEMS, "items")
     with tempfile.TemporaryDirectory(prefix="tb-") as name:
-        sandbox, client = create_sandbox(Path(name)), build_client(Path(name))
+        sandbox = create_sandbox(Path(name))
         sandbox = replace(sandbox, environment={**sandbox.environment, **SETTINGS})
         own_platform = sandbox.platform()
         package, users = build_shop(own_platform, sandbox.folder / "shop", items)
@@ -41,7 +40,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         try:
             sandbox.run("tondo", "up")
             sandbox.run("tondo", "wait", "Deployment/top", "--for", "Ready")
-            figures |= _measure_latency(client, sandbox)
+            figures |= _measure_latency(sandbox)
         finally:
             sandbox.run("tondo", "down")
     values = {name: round(value, 3) for name, value in figures.items() if "_vs_" not in name}
@@ -55,16 +54,16 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def _measure_latency(client: Path, sandbox: Sandbox) -> dict[str, float]:
+def _measure_latency(sandbox: Sandbox) -> dict[str, float]:
     """Returns one replica's capacity behind HAProxy, and its latency at a third of that."""
     platform = sandbox.platform()
     key = platform.home.operator_key.read_text().strip()
     target = LoadTarget(f"{require_cluster(platform).http}{PATH}", BODIES, key)
-    run_closed_loop(client, target, 1, _SECONDS)  # fills the cache
-    saturated = require_complete(run_closed_loop(client, target, MAX_CONNECTIONS, _SECONDS))
+    run_closed_loop(target, 1, _SECONDS)  # fills the cache
+    saturated = require_complete(run_closed_loop(target, MAX_CONNECTIONS, _SECONDS))
     rate = saturated["requests_per_s"] / 3
     load = OpenLoopLoad(rate, round(rate * _SECONDS))
-    runs = [require_complete(run_open_loop(client, target, load)) for _ in range(_ROUNDS)]
+    runs = [require_complete(run_open_loop(target, load)) for _ in range(_ROUNDS)]
     return {
         "capacity_per_s": saturated["requests_per_s"],
         **{f"p{n}_ms": median(each[f"p{n}_us"] for each in runs) / 1_000 for n in (50, 95, 99)},

@@ -26,7 +26,6 @@ from tondo.app.installation.home import Home
 from tondo.examples.bench.load import (
     MAX_CONNECTIONS,
     LoadTarget,
-    build_client,
     require_complete,
     run_closed_loop,
 )
@@ -63,12 +62,12 @@ def measure(platform: Platform, folder: Path, size: int) -> tuple[Json, dict[str
     """Returns the measurements, and the ratio to Feast if ``bench.feast_python`` is set."""
     feast_python = platform.settings.bench.feast_python
     seconds = 2.0 if size >= ROW_COUNT else 0.5
-    cards, client = _write_installation(folder), build_client(folder)
+    cards = _write_installation(folder)
     rows = [(card, f"Mozilla/5.0 (X11) {_BROWSERS[n % 3]}/{n}.0") for n, card in enumerate(cards)]
     bodies = [orjson.dumps({"entities": {"card": c}, "request": {"agent": a}}) for c, a in rows]
     with run_replica(folder) as url:
         targets = {name: LoadTarget(f"{url}/v1/models/{name}/predict", bodies) for name in _MODELS}
-        p50_us = _median_results(client, targets, 1, seconds, "p50_us")
+        p50_us = _median_results(targets, 1, seconds, "p50_us")
     values: Json = {
         "prediction_p50_us": p50_us,
         "function_added_p50_ms": (p50_us["function"] - p50_us["expression"]) / 1_000,
@@ -83,7 +82,7 @@ def measure(platform: Platform, folder: Path, size: int) -> tuple[Json, dict[str
         for target in feast.values():
             _require_equal_features(tondo, target)
         targets = {"tondo": tondo, **feast}
-        rates = _median_results(client, targets, MAX_CONNECTIONS, seconds, "requests_per_s")
+        rates = _median_results(targets, MAX_CONNECTIONS, seconds, "requests_per_s")
     ratio = rates["tondo"] / max(rates[name] for name in feast)
     return values | {"requests_per_s": rates}, {"requests_per_s_vs_feast": ratio}
 
@@ -153,12 +152,12 @@ def _post(target: LoadTarget, index: int) -> Any:
 
 
 def _median_results(
-    client: Path, targets: dict[str, LoadTarget], connections: int, seconds: float, statistic: str
+    targets: dict[str, LoadTarget], connections: int, seconds: float, statistic: str
 ) -> dict[str, float]:
     """Loads the targets in turns, after a round that warms them up."""
     samples: dict[str, list[float]] = {name: [] for name in targets}
     for _ in range(1 + _ROUNDS):
         for name, target in targets.items():
-            result = require_complete(run_closed_loop(client, target, connections, seconds))
+            result = require_complete(run_closed_loop(target, connections, seconds))
             samples[name].append(result[statistic])
     return {name: median(values[1:]) for name, values in samples.items()}
