@@ -1,5 +1,5 @@
-# Tondo's image, for one machine and for Kubernetes. Build it in a folder with Tondo's wheel and
-# constraints.txt, which `make dist` writes.
+# Tondo's image, for one machine and for Kubernetes. Build it in a folder with Tondo's source
+# distribution and constraints.txt, which `make dist` writes.
 
 # Any image based on Debian whose python3 is 3.14.
 ARG BASE=python:3.14-slim
@@ -11,6 +11,18 @@ FROM ${BASE} AS with-none
 RUN apt-get update -qq \
     && apt-get install -y -qq --no-install-recommends ca-certificates libgomp1 \
     && rm -rf /var/lib/apt/lists/*
+
+# A wheel fits only one system and one version of Python, so the image compiles its own.
+# Debian's own Python has its headers in a separate package.
+FROM with-none AS build
+RUN headers=$(python3 -c 'import sysconfig; print(sysconfig.get_path("include"))') \
+    && apt-get update -qq \
+    && apt-get install -y -qq --no-install-recommends gcc libc6-dev \
+        $(test -e "$headers/Python.h" || echo python3-dev)
+COPY tondo-*.tar.gz /opt/
+RUN python3 -m venv /opt/build \
+    && /opt/build/bin/pip wheel --quiet --no-cache-dir --no-deps --wheel-dir /opt/wheels \
+        /opt/tondo-*.tar.gz
 
 FROM ${MICROMAMBA} AS conda
 USER root
@@ -31,7 +43,8 @@ RUN apt-get update -qq \
 
 FROM with-${MODEL_SERVER}
 ARG EXTRAS=llm
-COPY constraints.txt tondo-*.whl /opt/
+COPY constraints.txt /opt/
+COPY --from=build /opt/wheels/ /opt/
 # Unlike pip, uv accepts constraints with hashes together with a wheel that has none.
 RUN python3 -m venv /opt/tondo \
     && /opt/tondo/bin/pip install --quiet --no-cache-dir uv==0.14.1 \

@@ -14,6 +14,7 @@ import pytest
 from packaging.utils import canonicalize_name
 
 from tests.servers.process import missing
+from tests.support.environments import PRINT_IS_COMPILED
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
@@ -48,7 +49,10 @@ def test_the_image_has_the_locked_versions_and_runs_without_root(dist: Path, tmp
     options = ["BASE=localhost/base", "MICROMAMBA=localhost/base"]
     options += ["MODEL_SERVER=llama.cpp", "EXTRAS=llm,postgres,redis,tune"]
     flags = [f"--build-arg={option}" for option in options]
-    buildah("bud", "--pull-never", *flags, "-ttondo", f"-f{ROOT}/configs/machine/Dockerfile", dist)
+    # Without this machine's wheel, since one from a Mac would be of no use.
+    context = shutil.copytree(dist, tmp_path / "context", ignore=shutil.ignore_patterns("*.whl"))
+    flags.append(f"-f{ROOT}/configs/machine/Dockerfile")
+    buildah("bud", "--pull-never", *flags, "-ttondo", context)
     container = buildah("from", "--pull-never", "localhost/tondo")
 
     def run(script: str) -> str:
@@ -59,7 +63,9 @@ def test_the_image_has_the_locked_versions_and_runs_without_root(dist: Path, tmp
     assert "/usr/local/nvidia/lib64" in run("echo $LD_LIBRARY_PATH")
     assert run('eval "$(tondo env)"; echo $RAY_AUTH_MODE') == "token"
     assert run('eval "$(tondo env)"; echo $RAY_USE_TLS') == "1"
-    run("python -c 'import tondo.features.native, psycopg, xgboost'; type awk install ray sleep")
+    run("python -c 'import psycopg, xgboost'; type awk install ray sleep")
+    assert run(f"python -c '{PRINT_IS_COMPILED}'") == "True"
+    assert run("type -P cc gcc || true") == ""
 
     lock = (ROOT / "requirements-dev.lock").read_text()
     locked = set(re.findall(r"(?m)^([\w.-]+)==(\S+)", lock))

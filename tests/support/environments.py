@@ -14,6 +14,7 @@ from tests.support.paths import ROOT
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 LOCKED = f"--constraint {ROOT}/requirements.lock"
+PRINT_IS_COMPILED = "from tondo.features.compiled import is_compiled; print(is_compiled())"
 
 
 def requirements_of(extra: str) -> set[Requirement]:
