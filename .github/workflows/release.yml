@@ -21,7 +21,6 @@ jobs:
           fetch-depth: 0  # the version counts the commits
           persist-credentials: false
       - run: pipx run cibuildwheel==4.4.0 --output-dir dist
-      - run: pipx run abi3audit==0.0.26 --strict dist/*.whl
       - uses: actions/upload-artifact@v5
         with:
           name: wheel-${{ matrix.runner }}
@@ -34,6 +33,9 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.14"
       - run: make dist sbom
       - uses: actions/upload-artifact@v5
         with:

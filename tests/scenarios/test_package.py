@@ -16,7 +16,7 @@ from tests.support.app.readme import (
     type_line,
     write_orders,
 )
-from tests.support.environments import LOCKED, create_environment, run_outside
+from tests.support.environments import LOCKED, PRINT_IS_COMPILED, create_environment, run_outside
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(1200)]
@@ -119,7 +119,6 @@ def test_only_what_a_command_needs_is_installed(python: str, tmp_path: Path) -> 
     kinds = {file.suffix for file in folder.rglob("*") if file.is_file()} - {".pyc", ".txt"}
     assert kinds == {
         "",
-        ".c",
         ".cfg",
         ".html",
         ".ipynb",
@@ -141,12 +140,17 @@ def test_only_what_a_command_needs_is_installed(python: str, tmp_path: Path) -> 
     assert sorted(file.name for file in folder.rglob("*.txt")) == ["NOTES.txt", "version.txt"]
     assert (folder / "examples/flights/definitions.py").exists()
     assert (folder / "configs/base.yaml").exists()
+    assert (folder / "features/extensions/checksums").exists()
     assert not [file for file in folder.parent.glob("t*") if file.name == "tests"]
     planned = _command(python, tmp_path, "plan", str(folder / "examples/flights"))
     assert "ModelFamily/flights.arrival_delay" in planned
     assert _run(python, "import tondo; print(tondo.__version__)", tmp_path) == _command(
         python, tmp_path, "--version"
     ).removeprefix("tondo ")
+
+
+def test_the_hot_paths_are_compiled(python: str, tmp_path: Path) -> None:
+    assert _run(python, PRINT_IS_COMPILED, tmp_path) == "True"
 
 
 @pytest.mark.newest_versions
