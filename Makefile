@@ -43,7 +43,7 @@ INPUTS = $(2) $(if $(shell find $(2) -cnewer $(1) 2>/dev/null),FORCE)
 help: ## list every target
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-setup: $(READY) ## create .venv to run Tondo (needs only Python 3.14)
+setup: $(READY) ## create .venv to run Tondo (needs Python 3.14 and a C compiler)
 
 $(READY): $(call INPUTS,$(READY),requirements.lock pyproject.toml hatch_build.py $(COMPILED) $(wildcard features/csrc/*))
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info[:2] != (3, 14))' || \

@@ -28,8 +28,9 @@ setup_commands:
     online: {store: cassandra, cassandra_contact_points: cassandra.example.com}
     stream: {log: kafka, kafka_servers: "kafka.example.com:9092", kafka_replication: 3}
     END
-  # Python and all packages in the versions that Tondo is tested with.
+  # A C compiler, then Python and all packages in the versions that Tondo is tested with.
   - |
+    command -v cc >/dev/null || { sudo -n apt-get update -qq && sudo -n apt-get install -y -qq gcc libc6-dev; }
     curl -LsSf https://astral.sh/uv/0.14.1/install.sh | sh && cd ~/tondo &&
     ~/.local/bin/uv venv --quiet --allow-existing --python 3.14.8 .venv &&
     ~/.local/bin/uv pip install --quiet -c requirements-dev.lock -e '.[all]'
