@@ -117,8 +117,10 @@ class RequestHandler:
                     call.tier, remaining = admitted.tier, requests[len(group.refusals) :]
                     self.predictor.predict_together(call.arguments["model"], remaining, predictions)
                     break
-        except Exception:  # alone, each request gets its own error or fallback, or succeeds
-            pass
+        except Exception as error:  # alone, each gets its own error or fallback, or succeeds
+            self.metrics.count("tondo_failed_groups_total", reason=type(error).__name__)
+            if not isinstance(error, TondoError):
+                _log.error("grouped requests failed", exc_info=error, extra={"path": call.path})
         finally:
             set_deadline(NO_DEADLINE)
         if admitted is not None:

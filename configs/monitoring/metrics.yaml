@@ -4,6 +4,7 @@
 Predictions:
   tondo_requests_total: {by: [route, status], unit: reqps, says: Completed requests}
   tondo_request_latency_ms: {by: [route], unit: ms, says: Time from request to response in the replica}
+  tondo_failed_groups_total: {by: [reason], unit: ops, says: Groups of requests that failed and were answered one by one}
   tondo_refused_total: {by: [reason], unit: reqps, says: Requests rejected under load}
   tondo_degraded_total: {by: [level], unit: reqps, says: Responses with incomplete features}
   tondo_fallbacks_total: {by: [reason], unit: reqps, says: Fallback responses}

@@ -217,16 +217,18 @@ def write_hops(hops: list[int], entries: list[bytes], out: BinaryWriter) -> None
     for hop in hops:
         out.time(hop)
     offset: i64 = 0
-    stored: list[bytes] = []
     for index in range(len(hops)):
         out.word(offset)
-        if index + 1 == len(entries) or (
-            index < len(entries) and entries[index] != entries[index + 1]
-        ):
-            stored.append(entries[index])
-            offset += len(entries[index])
-    for entry in stored:
-        out.written(entry)
+        offset += len(entries[index]) if _is_stored(entries, index) else 0
+    for index, entry in enumerate(entries):
+        if _is_stored(entries, index):
+            out.written(entry)
+
+
+def _is_stored(entries: list[bytes], index: int) -> bool:
+    if index + 1 >= len(entries):
+        return index < len(entries)
+    return entries[index] != entries[index + 1]
 
 
 def pack_hops(hops: list[int], entries: list[bytes]) -> bytes:

@@ -37,8 +37,9 @@ from tondo.features.algebra.kinds import (
 from tondo.features.algebra.moments import Moments, ProductSums
 from tondo.features.algebra.pairs import input_dtypes, unpack_columns
 from tondo.features.algebra.ranking import Mode, Quantile, ValueCounts
-from tondo.features.algebra.state import EntityState, TileFeed, TileUpdate, add_to_tiles
+from tondo.features.algebra.state import EntityState, TileFeed, TileUpdate
 from tondo.features.algebra.storage import Slot
+from tondo.features.algebra.tiles import add_to_tile, hop_of
 from tondo.features.algebra.view import (
     EventRow,
     ViewAlgebra,
@@ -371,15 +372,12 @@ class _EventBlock:
     ) -> list[TileUpdate]:
         values = to_input_values(inputs, slot.dtype)
         sort_keys = list(event_sort_keys(self.columns, self.source))
-        tiles: dict[int, dict[int, Partial]] = {}
+        tiles: dict[tuple[int, int], Partial] = {}
         for row, entity in zip(self.rows[mask].tolist(), self.entities[mask].tolist(), strict=True):
             if values[row] is not None:
-                add_to_tiles(stored, tiles.setdefault(entity, {}), values[row], sort_keys[row])
-        return [
-            (entity, hop, tile)
-            for entity, tiles_by_hop in tiles.items()
-            for hop, tile in tiles_by_hop.items()
-        ]
+                place = entity, hop_of(stored, sort_keys[row][0])
+                tiles[place] = add_to_tile(stored, tiles.get(place), values[row], sort_keys[row])
+        return [(entity, hop, tile) for (entity, hop), tile in tiles.items()]
 
 
 def group_by_entity(

@@ -19,7 +19,7 @@ from typing import Any
 
 _PACKAGES = ("features", "serving", "training")
 _FLAGS = [
-    "-O2",
+    "-O3",
     "-g0",
     "-ffp-contract=off",  # on Arm, fused operations would round unlike the interpreter's
     "-fno-semantic-interposition",  # so that small functions are inlined
@@ -34,10 +34,12 @@ def compile_modules(root: Path, folder: Path) -> None:
         result = Path(scratch, "new")
         result.mkdir()
         for compiler, translate in _TRANSLATORS.items():
-            if sources := _find_sources(root, compiler):
-                build = _cached_build(root, sources, compiler, translate)
+            sources = _find_sources(root, compiler)
+            # mypyc's modules call each other directly, so they are built together.
+            for unit in [sources] if compiler == "mypyc" else [[each] for each in sources]:
+                build = _cached_build(root, unit, compiler, translate)
                 shutil.copytree(build, result, dirs_exist_ok=True)
-                lines += [f"{runtime['checksum'](root / each)} {each}\n" for each in sources]
+            lines += [f"{runtime['checksum'](root / each)} {each}\n" for each in sources]
         (result / runtime["CHECKSUMS"]).write_text("".join(lines))
         if folder.exists():  # a process may have its files open, so they must not be overwritten
             folder.rename(Path(scratch, "old"))
@@ -88,7 +90,7 @@ def _build_extensions(extensions: list[Any], folder: Path) -> None:
         extension.extra_compile_args = [*extension.extra_compile_args, *_FLAGS]
     distribution = Distribution({"ext_modules": extensions})
     command = distribution.get_command_obj("build_ext")
-    command.build_lib, command.parallel = "lib", os.process_cpu_count()
+    command.build_lib = "lib"
     distribution.run_command("build_ext")
     folder.mkdir()
     for file in Path("lib").rglob(f"*{_SUFFIX}"):

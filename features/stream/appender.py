@@ -15,8 +15,14 @@ from typing import BinaryIO
 from tondo.features.errors import Conflict, DamagedData
 from tondo.features.stream import segment
 from tondo.features.stream.log import MIN_TIMESTAMP, AppendHold
+from tondo.features.stream.records import (
+    SegmentPosition,
+    build_tombstone,
+    encode_records,
+    iter_records,
+)
 from tondo.features.stream.rows import PackedRow
-from tondo.features.stream.segment import HEADER_BYTES, SegmentPosition
+from tondo.features.stream.segment import HEADER_BYTES
 from tondo.features.system.file_locks import file_lock, open_locked
 from tondo.features.system.files import storage, sync_folder, write_file
 
@@ -50,7 +56,7 @@ class PartitionAppender:
             self._discard_partial_append()
             if self._end.position >= self._segment_bytes and self._end.position > HEADER_BYTES:
                 self._roll_segment()
-            data, end = segment.encode_records(rows, self._end, max(now, self._end.before))
+            data, end = encode_records(rows, self._end, max(now, self._end.before))
             self._has_partial_append = True
             try:
                 self._write(data, end)
@@ -164,7 +170,7 @@ def _end_of_complete_appends(
     end = durable_end
     # An incomplete append after the mark was cut off by a crash and never acknowledged.
     with suppress(DamagedData):
-        for record in segment.iter_records(fd, path, durable_end, size):
+        for record in iter_records(fd, path, durable_end, size):
             if record.last:
                 end = record.after
     return end
@@ -212,8 +218,8 @@ def _build_tombstones(path: Path, offsets: Collection[int]) -> list[tuple[int, b
             return []
         start = SegmentPosition(base_offset, HEADER_BYTES, MIN_TIMESTAMP)
         return [
-            segment.build_tombstone(record)
-            for record in segment.iter_records(file.fileno(), path, start, end.position)
+            build_tombstone(record)
+            for record in iter_records(file.fileno(), path, start, end.position)
             if record.offset in offsets and not record.is_erased
         ]
 

@@ -24,8 +24,9 @@ from tondo.features.stream.log import (
     expired_offset_error,
     partition_count_error,
 )
+from tondo.features.stream.records import SegmentPosition
 from tondo.features.stream.rows import PackedRow, pack_rows
-from tondo.features.stream.segment import Segment, SegmentPosition, segment_path, segment_paths
+from tondo.features.stream.segment import Segment, segment_path, segment_paths
 from tondo.features.system.clock import Clock
 from tondo.features.system.files import read_or_create
 

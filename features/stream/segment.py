@@ -17,62 +17,31 @@ from __future__ import annotations
 import os
 import struct
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import islice
 from pathlib import Path
-from typing import NamedTuple
 from zlib import crc32
 
 from tondo.features.errors import DamagedData, NotFound
 from tondo.features.stream.log import ERASED_ROW, MIN_TIMESTAMP, Event
-from tondo.features.stream.rows import PackedRow, unpack_row
+from tondo.features.stream.records import (
+    RESTORE_HINT,
+    SegmentPosition,
+    SegmentRecord,
+    corruption_error,
+    iter_records,
+)
+from tondo.features.stream.rows import unpack_row
 from tondo.features.system.files import storage
 
 HEADER_BYTES = 64
 
 _MAGIC = b"TONDOLG1"
 _HEADER_STRUCT = struct.Struct("<8sqqq")
-_RECORD_STRUCT = struct.Struct("<IIqB")
 _CHECKSUM_STRUCT = struct.Struct("<I")
-_FLAG_ESCAPED, _FLAG_LAST, _FLAG_ERASED = 1, 2, 4
-_CHUNK_BYTES = (1 << 16, 1 << 20)  # initial and maximum size, so small reads stay cheap
 _INDEX_INTERVAL_BYTES = 1 << 16
 _MAX_HEADER_READS = 1_000
-_RESTORE_HINT = "Restore the file from a backup. No event was skipped."
-
-
-class SegmentPosition(NamedTuple):
-    """A position between records: the next offset, its byte position and the last append time."""
-
-    offset: int
-    position: int
-    before: int
-
-
-class SegmentRecord(NamedTuple):
-    """A record read from a segment. ``end`` is its exclusive end position in bytes."""
-
-    offset: int
-    appended_at: int
-    payload: bytes
-    flags: int
-    end: int
-
-    @property
-    def last(self) -> bool:
-        """Whether this record is the last in its append."""
-        return self.flags & _FLAG_LAST != 0
-
-    @property
-    def is_erased(self) -> bool:
-        """Whether the event was erased."""
-        return self.flags & _FLAG_ERASED != 0
-
-    @property
-    def after(self) -> SegmentPosition:
-        """The position after this record."""
-        return SegmentPosition(self.offset + 1, self.end, self.appended_at)
 
 
 def segment_path(folder: Path, base_offset: int) -> Path:
@@ -105,70 +74,7 @@ def read_durable_end(fd: int, path: Path) -> SegmentPosition:
             durable_end = SegmentPosition(*_HEADER_STRUCT.unpack_from(data)[1:])
             if data == encode_header(durable_end, base_offset):
                 return durable_end
-    raise DamagedData(f"the header mark in log segment {path} is damaged", _RESTORE_HINT)
-
-
-def encode_records(
-    rows: Sequence[PackedRow], start: SegmentPosition, appended_at: int
-) -> tuple[bytes, SegmentPosition]:
-    """Encodes one append at ``start``, and returns its bytes and end position."""
-    parts: list[bytes] = []
-    last_index = len(rows) - 1
-    for index, (payload, is_escaped) in enumerate(rows):
-        flags = (_FLAG_ESCAPED if is_escaped else 0) | (_FLAG_LAST if index == last_index else 0)
-        body = _RECORD_STRUCT.pack(0, len(payload), appended_at, flags)[4:] + payload
-        parts += (_CHECKSUM_STRUCT.pack(crc32(body, (start.offset + index) & 0xFFFFFFFF)), body)
-    data = b"".join(parts)
-    return data, SegmentPosition(start.offset + len(rows), start.position + len(data), appended_at)
-
-
-def build_tombstone(record: SegmentRecord) -> tuple[int, bytes]:
-    """Returns a record's byte position and the tombstone to overwrite it with.
-
-    The tombstone has the same length as the record, so no other record moves.
-    """
-    flags = _FLAG_ERASED | record.flags & _FLAG_LAST
-    blank_payload = b"{}".ljust(len(record.payload))
-    body = _RECORD_STRUCT.pack(0, len(blank_payload), record.appended_at, flags)[4:] + blank_payload
-    checksum = _CHECKSUM_STRUCT.pack(crc32(body, record.offset & 0xFFFFFFFF))
-    return record.end - len(checksum) - len(body), checksum + body
-
-
-def iter_records(fd: int, path: Path, start: SegmentPosition, stop: int) -> Iterator[SegmentRecord]:
-    """Yields records from ``start`` to the byte ``stop``. Raises DamagedData on corruption."""
-    offset, position, chunk_bytes = start.offset, start.position, _CHUNK_BYTES[0]
-    while position < stop:
-        chunk = _read_chunk(fd, position, min(chunk_bytes, stop - position), stop)
-        chunk_bytes = min(2 * chunk_bytes, _CHUNK_BYTES[1])
-        view, cursor, size = memoryview(chunk), 0, len(chunk)
-        while cursor + _RECORD_STRUCT.size <= size:
-            checksum, length, appended_at, flags = _RECORD_STRUCT.unpack_from(chunk, cursor)
-            end = cursor + _RECORD_STRUCT.size + length
-            if end > size:
-                break
-            if crc32(view[cursor + 4 : end], offset & 0xFFFFFFFF) != checksum or not length:
-                raise _corruption_error(path, offset, position + cursor)
-            payload = chunk[cursor + _RECORD_STRUCT.size : end]
-            yield SegmentRecord(offset, appended_at, payload, flags, position + end)
-            offset, cursor = offset + 1, end
-        if cursor == 0:  # not even one complete record
-            raise _corruption_error(path, offset, position)
-        position += cursor
-
-
-def _read_chunk(fd: int, position: int, min_bytes: int, stop: int) -> bytes:
-    """Reads ``min_bytes`` bytes, or more if needed to complete the first record."""
-    chunk = os.pread(fd, min_bytes, position)
-    if len(chunk) < _RECORD_STRUCT.size:
-        return chunk
-    record_size = _RECORD_STRUCT.size + int(_RECORD_STRUCT.unpack_from(chunk)[1])
-    needs_more = len(chunk) < record_size <= stop - position
-    return os.pread(fd, record_size, position) if needs_more else chunk
-
-
-def _corruption_error(path: Path, offset: int, position: int) -> DamagedData:
-    message = f"event {offset} in {path} (byte {position}) is corrupted"
-    return DamagedData(message, _RESTORE_HINT)
+    raise DamagedData(f"the header mark in log segment {path} is damaged", RESTORE_HINT)
 
 
 class Segment:
@@ -198,7 +104,7 @@ class Segment:
                 start = self._find_scan_start(offset)
                 records = islice(self._scan_records(fd, start, end), offset - start.offset, None)
                 for record in islice(records, limit):
-                    is_escaped = record.flags & _FLAG_ESCAPED != 0
+                    is_escaped = record.is_escaped
                     row = ERASED_ROW if record.is_erased else unpack_row(record.payload, is_escaped)
                     events.append(Event(record.offset, record.appended_at, row))
                 if events:
@@ -232,7 +138,7 @@ class Segment:
             offset += 1
             yield record
         if offset != end.offset:
-            raise _corruption_error(self.path, offset, end.position)
+            raise corruption_error(self.path, offset, end.position)
 
     @contextmanager
     def _open(self) -> Iterator[int]:

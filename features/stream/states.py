@@ -12,6 +12,8 @@ from tondo.features.stream.checkpoint import Checkpoint
 
 MAX_CACHED_ENTITIES = 100_000
 """The maximum number of states cached in memory between flushes."""
+_LARGE_SLOT_BYTES = 48
+"""A busy entity with more bytes per aggregation is cached, so that only its last hop is packed."""
 type _SerializedState = tuple[bytes, bytes]
 """An entity's online store cell and its checkpoint state."""
 type CheckpointChanges = Mapping[str, Sequence[tuple[bytes, bytes | None]]]
@@ -40,13 +42,14 @@ class StateCache:
     def apply(self, updates: TileUpdates) -> None:
         """Merges a block's updates into the states.
 
-        Only entities of consecutive blocks are cached. With millions of entities, the others would
-        fill the cache, and keep the garbage collector busy, before their next event.
+        Small states, and those of entities that were not in the last block, are serialized at once.
+        Millions of them would fill the cache, and keep the garbage collector busy.
         """
         keys, slots, cached = updates.affected_keys, self._slots, self._states_by_key
-        dumps = self._uncached_dumps(keys)
-        busy_keys = dumps.keys() & self._previous_keys.union(row.key for row in updates.waiting)
-        self._decode({key: dumps[key] for key in busy_keys})
+        dumps, limit = self._uncached_dumps(keys), _LARGE_SLOT_BYTES * len(slots)
+        kept = {key for key in dumps.keys() & self._previous_keys if len(dumps[key] or b"") > limit}
+        kept.update(row.key for row in updates.waiting if row.key in dumps)
+        self._decode({key: dumps[key] for key in kept})
         self._previous_keys = keys
         feed = TileFeed(updates.by_slot, updates.newest)
         for key in updates.keys:

@@ -18,9 +18,9 @@ FIRST_PARTY = {"tondo"}
 
 # Third-party packages that every module of a room may import.
 ROOM_MAY = {
-    "features": {"numpy", "orjson", "pyarrow"},
+    "features": {"librt", "mypy_extensions", "numpy", "orjson", "pyarrow"},
     "training": {"numpy", "orjson", "pyarrow"},
-    "serving": {"numpy", "orjson", "pyarrow"},
+    "serving": {"librt", "mypy_extensions", "numpy", "orjson", "pyarrow"},
     "genai_gateway": {"orjson"},
     "actors": {"numpy", "orjson", "pyarrow", "ray"},
     "app": {
@@ -44,6 +44,7 @@ NETWORKS = (
 
 # Drivers and frameworks, each in the one file or folder that speaks to them.
 ONLY_HERE_MAY = {
+    "features/compiled/build": {"Cython", "mypyc", "setuptools"},
     "features/on_ray": {"ray"},
     "features/derived/": {"duckdb"},
     "features/lineage/": {"sqlglot"},

@@ -21,6 +21,7 @@ def test_cells_and_dumps_are_exact(tmp_path, monkeypatch, seed):
     rng, algebra = random.Random(seed), RETRACTABLE if seed % 3 == 2 else ALL_KINDS
     expected, now, tiles = {}, -9_001, SharedTiles(algebra)
     monkeypatch.setattr(states, "MAX_CACHED_ENTITIES", seed % 2 * 100)
+    monkeypatch.setattr(states, "_LARGE_SLOT_BYTES", 1 if seed < 4 else 10**6)
     with Checkpoint(tmp_path) as checkpoint:
         cache = states.StateCache(algebra.slots, checkpoint, "space")
         for block in range(12):
@@ -39,7 +40,8 @@ def test_cells_and_dumps_are_exact(tmp_path, monkeypatch, seed):
     assert len(expected) == 4
 
 
-def test_only_entities_of_consecutive_blocks_are_cached(tmp_path):
+def test_only_entities_of_consecutive_blocks_are_cached(tmp_path, monkeypatch):
+    monkeypatch.setattr(states, "_LARGE_SLOT_BYTES", 1)
     event, tiles = random_event(random.Random(0), 0), SharedTiles(ALL_KINDS)
     with Checkpoint(tmp_path) as checkpoint:
         cache, sizes = states.StateCache(ALL_KINDS.slots, checkpoint, "space"), []

@@ -19,7 +19,8 @@ def deadly(error: type[BaseException], limit: int | None = None) -> Callable[...
     dump, left = EntityState.dump, [limit]
 
     def dumps(self: EntityState) -> bytes:
-        if str(POISON) in repr(self.tiles) and left[0] != 0:
+        tiles = [hop.tiles for group in self.groups for hop in group.hops]
+        if str(POISON) in repr(tiles) and left[0] != 0:
             left[0] = None if left[0] is None else left[0] - 1
             raise error
         return dump(self)

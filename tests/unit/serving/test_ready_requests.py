@@ -157,6 +157,15 @@ def test_a_failure_stays_with_its_request(server, other, status):
         assert {key: row["prediction"] for key, row in rows.items()} == {(0, 0): 11, (3, 0): 12}
 
 
+def test_a_failed_group_is_counted_and_logged(server, caplog):
+    for _ in range(2):  # the first exchange fills the cache
+        caplog.clear()
+        server.exchange(request("a", 11), request("a", 13))
+    server.app.handler.metrics.flush()
+    assert ("tondo_failed_groups_total", 1, {"reason": "AssertionError"}) in server.exporter.counts
+    assert "grouped requests failed" in caplog.messages
+
+
 def test_tier_1_goes_first_and_no_hit_waits_for_the_store(server):
     requests = [request("a"), request("b"), request("a", model="t1")]
     server.exchange(*requests), server.exchange(*requests)

@@ -172,7 +172,8 @@ def test_a_crash_between_two_segments(tmp_path: Path) -> None:
 
 def _emptied(path: Path) -> bytes:
     """The segment as it was before its first event."""
-    from tondo.features.stream.segment import HEADER_BYTES, SegmentPosition, encode_header
+    from tondo.features.stream.records import SegmentPosition
+    from tondo.features.stream.segment import HEADER_BYTES, encode_header
 
     first = int(path.stem)
     return encode_header(SegmentPosition(first, HEADER_BYTES, ManualClock().now()), first).ljust(

@@ -145,7 +145,7 @@ def test_a_partition_that_a_version_does_not_have_is_left_out(
     assert (bench.processor.stats()["generations"], caplog.records) == ([], [])
 
 
-@pytest.mark.parametrize("names", [("add", "merge"), ("pack_head",), ("dump",)])
+@pytest.mark.parametrize("names", [("add", "settle"), ("pack_head",), ("dump",)])
 def test_an_event_that_cannot_be_computed_becomes_a_dead_letter(
     bench: Bench, monkeypatch: pytest.MonkeyPatch, names: tuple[str, ...]
 ) -> None:
@@ -166,7 +166,7 @@ def test_an_event_that_cannot_be_computed_becomes_a_dead_letter(
     assert "cannot be computed: ValueError: 666" in letter[REASON_COLUMN]
 
 
-@pytest.mark.parametrize("names", [("add", "merge"), ("pack_head",), ("dump",)])
+@pytest.mark.parametrize("names", [("add", "settle"), ("pack_head",), ("dump",)])
 def test_an_event_that_a_later_view_cannot_compute_stays_accepted(
     bench: Bench, monkeypatch: pytest.MonkeyPatch, names: tuple[str, ...]
 ) -> None:
@@ -184,8 +184,7 @@ def poisoned(method: Callable[..., Any]) -> Callable[..., Any]:
     """The method, but that it fails where the value 666 is involved."""
 
     def fails(self: EntityState, *given: Any) -> Any:
-        texts = [repr(given)] if given else [repr(self.tiles)]
-        if any("666" in text for text in texts):
+        if "666" in repr([given] + [hop.tiles for group in self.groups for hop in group.hops]):
             raise ValueError("666")
         return method(self, *given)
 
