@@ -24,10 +24,6 @@ __all__ = ["LocalModel", "Store", "__version__", "connect", "init", "load", "ope
 # The packages are next to this file, in a checkout (tondo.py) and a wheel (tondo/__init__.py).
 __path__ = [os.path.dirname(os.path.abspath(__file__))]
 
-from tondo.features.compiled import install_finder  # noqa: E402  # it needs __path__
-
-install_finder()
-
 
 def __getattr__(name: str) -> Any:
     """Imports the API on first use, which keeps `import tondo` fast."""

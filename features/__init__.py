@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from tondo.features.compiled import install_finder
 from tondo.features.system.lazy import lazy_exports
 
 if __name__ == "features":  # in a checkout, this would load every module twice
     raise ModuleNotFoundError("import tondo.features instead of features", name=__name__)
+
+install_finder()  # every package with compiled modules imports this one first
 
 TYPE_CHECKING = False  # importing `typing` would take longer than this module
 if TYPE_CHECKING:

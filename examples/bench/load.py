@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import pickle
+import select
 import signal
 import subprocess
 import sys
@@ -135,7 +136,7 @@ def _open_loop_job(target: LoadTarget, load: OpenLoopLoad) -> Job:
 @contextmanager
 def _run_generator(job: Job, prefix: Sequence[str] = ()) -> Iterator[subprocess.Popen[bytes]]:
     """Runs the load generator until the end of the block."""
-    if sys.platform != "linux":
+    if not hasattr(select, "epoll"):
         raise Unavailable("the load generator needs Linux", "Run this benchmark on Linux.")
     command = [*prefix, sys.executable, "-I", "-S", load_generator.__file__]
     with tempfile.TemporaryFile() as file:

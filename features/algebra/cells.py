@@ -26,13 +26,13 @@ from typing import TYPE_CHECKING, Any, Final, final
 from librt.strings import read_i64_le, read_u16_le, read_u32_le
 from mypy_extensions import i64, mypyc_attr
 
-from tondo.features.algebra.base import FAILED, EventOrder
 from tondo.features.algebra.bytes import (
     INLINE_BIAS,
     BinaryReader,
     BinaryWriter,
     damaged_partial_error,
 )
+from tondo.features.algebra.interface import FAILED, EventOrder
 from tondo.features.algebra.storage import Group, Slot, Storage
 from tondo.features.errors import DamagedData
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 import math
 from typing import Any, Final, final
 
-from tondo.features.algebra.base import Algebra, EventOrder, Partial, is_nan
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
+from tondo.features.algebra.interface import Algebra, EventOrder, Partial, is_nan
 from tondo.features.algebra.kinds import Count
 from tondo.features.errors import ValueStateError
 from tondo.features.language.aggregations import (

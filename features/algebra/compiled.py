@@ -9,10 +9,10 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.base import FAILED, Algebra
 from tondo.features.algebra.collections import Grouped
 from tondo.features.algebra.decay import Decayed
 from tondo.features.algebra.factories import create_algebra
+from tondo.features.algebra.interface import FAILED, Algebra
 from tondo.features.algebra.lists import pack_lists, to_sortable_array
 from tondo.features.algebra.newest_events import NULL_EVENT, NewestEvents
 from tondo.features.algebra.pairs import pack_columns

@@ -13,9 +13,9 @@ from __future__ import annotations
 import math
 from typing import Any
 
-from tondo.features.algebra.base import Algebra, EventOrder, Partial
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.exact import ScaledInt, add_scaled, rounded_ratio
+from tondo.features.algebra.interface import Algebra, EventOrder, Partial
 from tondo.features.algebra.moments import ProductSums
 
 ERA_HALF_LIVES = 128

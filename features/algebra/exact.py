@@ -9,6 +9,7 @@ infinities are counted separately. Only the final result is rounded.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from operator import truediv
 from typing import Any, Final
 
@@ -25,6 +26,8 @@ _MAX_EXPONENT: Final = 1 << 16
 _SAFE_BITS: Final = 300
 """A quotient of numbers of this size stays a normal float if it is scaled by as many bits."""
 _POWERS_OF_TWO: Final[list[float]] = [2.0**n for n in range(-_SAFE_BITS, _SAFE_BITS + 1)]
+_divide: Final[Callable[[int, int], float]] = truediv
+"""Compiled, the operator would first round integers of 54 to 62 bits to floats."""
 
 
 def normalize(mantissa: int, exponent: int) -> ScaledInt:
@@ -75,14 +78,13 @@ def rounded_ratio(numerator: int, denominator: int, exponent: int = 0) -> float:
     if bits <= _SAFE_BITS and -_SAFE_BITS <= exponent <= _SAFE_BITS:
         if bits <= 53 or denominator == 1:
             ratio = float(numerator) / float(denominator)
-        else:  # compiled, the operator would first round integers of 54 to 62 bits to floats
-            ratio = truediv(numerator, denominator)
+        else:
+            ratio = _divide(numerator, denominator)
         return ratio * _POWERS_OF_TWO[exponent + _SAFE_BITS]
     try:
-        ratio = truediv(numerator << max(exponent, 0), denominator << max(-exponent, 0))
+        return _divide(numerator << max(exponent, 0), denominator << max(-exponent, 0))
     except OverflowError:
         return math.inf if numerator > 0 else -math.inf
-    return ratio
 
 
 def variance(count: int, total: ScaledInt, squares: ScaledInt, ddof: int = 1) -> float:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from tondo.features.algebra import kinds
-from tondo.features.algebra.base import Algebra
 from tondo.features.algebra.collections import Distinct, Quantiles, ValueHistogram
 from tondo.features.algebra.decay import Decayed
 from tondo.features.algebra.hyperloglog import HyperLogLog
+from tondo.features.algebra.interface import Algebra
 from tondo.features.algebra.lists import get_field_decoder, get_list_decoder
 from tondo.features.algebra.moments import Moments
 from tondo.features.algebra.ranking import DistinctFirstLast, Mode, Quantile

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 from typing import Final, final
 
-from tondo.features.algebra.base import Partial
 from tondo.features.algebra.bytes import BinaryReader, damaged_partial_error
 from tondo.features.algebra.cells import NEVER, OpenCell
+from tondo.features.algebra.interface import Partial
 from tondo.features.algebra.rows import ALWAYS, ValueWriter
 from tondo.features.algebra.storage import Slot
 

@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from operator import mul
 from typing import Any
 
-from tondo.features.algebra.base import Algebra, Partial
 from tondo.features.algebra.collections import Distinct, Grouped, ValueHistogram
 from tondo.features.algebra.exact import ALL_FINITE, normalize
+from tondo.features.algebra.interface import Algebra, Partial
 from tondo.features.algebra.kinds import Count, FloatSum, IntSum, MinMax, TopK, Variance
 from tondo.features.algebra.moments import Moments
 from tondo.features.algebra.pairs import unpack_pair

@@ -17,9 +17,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from tondo.features.algebra.base import Algebra, EventOrder, Partial
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter, damaged_partial_error
 from tondo.features.algebra.collections import nan_to_none
+from tondo.features.algebra.interface import Algebra, EventOrder, Partial
 
 Registers = NDArray[np.uint8]
 Floats = NDArray[np.float64]

@@ -11,9 +11,9 @@ from collections.abc import Callable
 from typing import Any, final
 
 from tondo.features.algebra import exact
-from tondo.features.algebra.base import Algebra, EventOrder, is_nan, value_sort_key
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.exact import ALL_FINITE, ZERO, NonFiniteCounts, ScaledInt
+from tondo.features.algebra.interface import Algebra, EventOrder, is_nan, value_sort_key
 from tondo.features.errors import ValueStateError
 
 IntTotal = tuple[int, int]

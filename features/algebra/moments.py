@@ -10,7 +10,6 @@ import math
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from tondo.features.algebra.base import Algebra, EventOrder, Partial
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.exact import (
     ZERO,
@@ -20,6 +19,7 @@ from tondo.features.algebra.exact import (
     to_scaled_int,
     write_scaled,
 )
+from tondo.features.algebra.interface import Algebra, EventOrder, Partial
 from tondo.features.algebra.pairs import input_dtypes, unpack_pair
 from tondo.features.durations import DAY
 from tondo.features.values.dtypes import DType

@@ -9,9 +9,15 @@ from __future__ import annotations
 import math
 from typing import Any, Final, final
 
-from tondo.features.algebra.base import FAILED, Algebra, EventOrder, ValueAndState, value_sort_key
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.folding import fold_events
+from tondo.features.algebra.interface import (
+    FAILED,
+    Algebra,
+    EventOrder,
+    ValueAndState,
+    value_sort_key,
+)
 from tondo.features.algebra.kinds import Items, merge_entries, write_entry
 from tondo.features.algebra.ranking import Quantile
 from tondo.features.errors import ValueStateError

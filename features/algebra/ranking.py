@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from itertools import accumulate
 from typing import Any, Final, final
 
-from tondo.features.algebra.base import Algebra, EventOrder, Partial
 from tondo.features.algebra.collections import BoundedMap, nan_to_none, sorted_keys
+from tondo.features.algebra.interface import Algebra, EventOrder, Partial
 from tondo.features.algebra.kinds import Count, FirstLast, Items, event_sort_key
 from tondo.features.language.aggregations import MAX_DISTINCT_VALUES
 

@@ -12,7 +12,7 @@ from typing import Any, Final, final
 from librt.strings import BytesWriter, read_f64_le, read_i64_le, write_f64_le, write_i64_le
 from mypy_extensions import i64, mypyc_attr, u8
 
-from tondo.features.algebra.base import ValueAndState
+from tondo.features.algebra.interface import ValueAndState
 from tondo.features.system.interpreter import hide_from_collector
 
 VALUE_BYTES: Final = 9

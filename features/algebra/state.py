@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, Final, final
 
 from mypy_extensions import i64, mypyc_attr
 
-from tondo.features.algebra.base import EventOrder
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.cells import (
     FORMAT,
@@ -21,6 +20,7 @@ from tondo.features.algebra.cells import (
     read_future_events,
     write_future_events,
 )
+from tondo.features.algebra.interface import EventOrder
 from tondo.features.algebra.storage import Storage
 from tondo.features.algebra.tiles import GroupTiles, add_to_tile, hop_of, merge_tiles
 

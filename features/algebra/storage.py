@@ -7,7 +7,7 @@ from typing import Any, Final, final
 
 from mypy_extensions import i64
 
-from tondo.features.algebra.base import Algebra
+from tondo.features.algebra.interface import Algebra
 
 
 @final

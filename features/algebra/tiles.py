@@ -11,9 +11,9 @@ from typing import Any, Final, final
 
 from mypy_extensions import i64, mypyc_attr
 
-from tondo.features.algebra.base import Algebra, EventOrder, Partial
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.cells import NEVER, pack_hops, write_hops
+from tondo.features.algebra.interface import Algebra, EventOrder, Partial
 from tondo.features.algebra.storage import Group, Slot
 
 

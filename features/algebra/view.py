@@ -11,7 +11,6 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.base import EventOrder
 from tondo.features.algebra.compiled import (
     AggregationInput,
     Slots,
@@ -20,6 +19,7 @@ from tondo.features.algebra.compiled import (
     to_plain_list,
 )
 from tondo.features.algebra.entity_keys import event_keys
+from tondo.features.algebra.interface import EventOrder
 from tondo.features.algebra.lists import to_sortable_array
 from tondo.features.definitions.previous_columns import hidden_types
 from tondo.features.definitions.request_events import supporting_aggregations

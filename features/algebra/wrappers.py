@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from typing import Any, final
 
-from tondo.features.algebra.base import FAILED, Algebra, EventOrder, Partial
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
+from tondo.features.algebra.interface import FAILED, Algebra, EventOrder, Partial
 from tondo.features.errors import ValueStateError
 
 

@@ -16,7 +16,6 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from tondo.features.algebra.base import Partial
 from tondo.features.algebra.compiled import (
     AggregationInput,
     CompiledAggregation,
@@ -26,6 +25,7 @@ from tondo.features.algebra.compiled import (
 from tondo.features.algebra.decay import Decayed
 from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.algebra.exact import ALL_FINITE, NonFiniteCounts, ScaledInt, normalize
+from tondo.features.algebra.interface import Partial
 from tondo.features.algebra.kinds import (
     Count,
     FirstLast,

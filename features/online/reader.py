@@ -9,8 +9,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from tondo.features.algebra.base import ValueAndState
 from tondo.features.algebra.cells import NEVER
+from tondo.features.algebra.interface import ValueAndState
 from tondo.features.algebra.rows import ALWAYS
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import FOREVER, SECOND

@@ -15,10 +15,10 @@ from itertools import islice
 
 import pyarrow as pa
 
-from tondo.features.algebra.base import ValueAndState
 from tondo.features.algebra.cells import NEVER
 from tondo.features.algebra.compiled import to_plain_list
 from tondo.features.algebra.entity_keys import lookup_keys
+from tondo.features.algebra.interface import ValueAndState
 from tondo.features.algebra.layouts import layout_of
 from tondo.features.algebra.view import EventRow, ViewAlgebra, to_micros_array
 from tondo.features.definitions.join_checks import joined_column

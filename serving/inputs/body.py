@@ -43,9 +43,7 @@ class Request(NamedTuple):
     k: int = 0
 
 
-def parse_json(
-    body: bytes | bytearray, format_hint: str = _FORMAT_HINT, max_values: int = MAX_VALUES
-) -> object:
+def parse_json(body: Any, format_hint: str = _FORMAT_HINT, max_values: int = MAX_VALUES) -> object:
     """Parses a JSON body. Raises TooLarge, or BadInput with the position and ``format_hint``."""
     check_json_size(body, max_values)
     try:

@@ -9,7 +9,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.features.algebra.base import Partial
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.hyperloglog import (
     RANK_COUNT,
@@ -18,6 +17,7 @@ from tondo.features.algebra.hyperloglog import (
     estimate_cardinalities,
     register_and_rank,
 )
+from tondo.features.algebra.interface import Partial
 from tondo.features.errors import DamagedData
 
 SKETCH = HyperLogLog()

@@ -42,7 +42,8 @@ def assert_same_cells(definition: f.FeatureView, rows: list[dict[str, Any]], cut
 def write_integers(*numbers: int) -> bytes:
     """Encodes integers with the row-wise writer."""
     out = BinaryWriter()
-    out.integers(*numbers)
+    for number in numbers:
+        out.integer(number)
     return out.done()
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from tondo.features.algebra.base import ValueAndState
+from tondo.features.algebra.interface import ValueAndState
 from tondo.features.definitions.plan import ServicePlan, key_inputs_plan, lookup_rounds
 from tondo.features.online.reads.derived import (
     DerivedEvaluator,

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, final
 
-from tondo.features.algebra.base import ValueAndState
+from tondo.features.algebra.interface import ValueAndState
 from tondo.features.algebra.rows import ValueWriter
 from tondo.features.errors import ValueStateError
 from tondo.features.language.compile_row import compile_row

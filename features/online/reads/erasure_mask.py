@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
 
-from tondo.features.algebra.base import ValueAndState
+from tondo.features.algebra.interface import ValueAndState
 from tondo.features.definitions.subject import Subject
 from tondo.features.online.reads.entries import CachedEntity
 from tondo.features.online.served import Position

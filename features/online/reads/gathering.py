@@ -7,7 +7,7 @@ from typing import Any, Final, final
 
 from mypy_extensions import i64
 
-from tondo.features.algebra.base import ValueAndState
+from tondo.features.algebra.interface import ValueAndState
 from tondo.features.algebra.rows import ALWAYS, FinishedRow, ValueWriter, pack_row
 from tondo.features.online.reads.cache import ROWS_PER_TURN
 from tondo.features.online.reads.derived import UNKNOWN_VALUE, DerivedEvaluator, Row

@@ -12,7 +12,7 @@ from contextlib import suppress
 from graphlib import TopologicalSorter
 from typing import Any
 
-from tondo.features.algebra.base import ValueAndState
+from tondo.features.algebra.interface import ValueAndState
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import DAY, HOUR
 from tondo.features.errors import DamagedData, Unavailable

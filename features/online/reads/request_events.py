@@ -7,10 +7,10 @@ from typing import Any
 
 import pyarrow as pa
 
-from tondo.features.algebra.base import FAILED, Partial, ValueAndState
 from tondo.features.algebra.cells import NEVER
 from tondo.features.algebra.compiled import CompiledAggregation
 from tondo.features.algebra.finishing import WindowReader
+from tondo.features.algebra.interface import FAILED, Partial, ValueAndState
 from tondo.features.algebra.lists import pack_lists, pack_record
 from tondo.features.algebra.newest_events import NULL_EVENT
 from tondo.features.algebra.pairs import input_dtypes, pack_pair

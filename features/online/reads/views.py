@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from mypy_extensions import mypyc_attr
 
-from tondo.features.algebra.base import ValueAndState
 from tondo.features.algebra.cells import NEVER
 from tondo.features.algebra.finishing import WindowReader
+from tondo.features.algebra.interface import ValueAndState
 from tondo.features.algebra.layouts import algebra_for_layout, layout_of
 from tondo.features.algebra.rows import (
     ALWAYS,

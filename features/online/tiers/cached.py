@@ -12,6 +12,7 @@ from dataclasses import astuple, replace
 from hashlib import blake2b
 from itertools import chain
 from typing import Protocol
+from zlib import crc32
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData, Unavailable
@@ -258,7 +259,7 @@ class CachedReads(OnlineReads):
 
     def _is_current(self, cells: EntityCells, key: bytes) -> bool:
         receipt = self._changes.receipt(cells) if self._changes else None
-        return receipt is None or receipt.is_current(key, self._clock.now())
+        return receipt is None or receipt.is_current(crc32(key), self._clock.now())
 
     def _write_cache(
         self, results: Iterable[tuple[EntityCells | None, bytes]], query_time: int
