@@ -12,7 +12,6 @@ from librt.strings import (
     BytesWriter,
     read_f64_le,
     read_i64_le,
-    read_u32_le,
     write_f64_le,
     write_i64_le,
     write_u32_le,
@@ -164,10 +163,6 @@ class BinaryReader:
     def time(self) -> i64:
         """Reads a timestamp (µs)."""
         return read_i64_le(self.data, self.skip(8))
-
-    def word(self) -> i64:
-        """Reads a count or an offset of four bytes."""
-        return i64(read_u32_le(self.data, self.skip(4)))
 
     def raw(self) -> bytes:
         """Reads length-prefixed bytes."""

@@ -56,13 +56,15 @@ class HopTable:
     """The block of a windowed group: the number of hops, their start times, offsets and entries."""
 
     def __init__(self, data: bytes, start: i64, end: i64) -> None:
-        reader = BinaryReader(data, start)
-        self.count: Final = reader.word()
+        count = i64(read_u32_le(data, start)) if start + 4 <= len(data) else i64(len(data))
+        self.count: Final = count
         self._data: Final = data
-        self._hops: Final = reader.skip(8 * self.count)
-        self._offsets: Final = reader.skip(4 * self.count)
-        self._entries: Final = reader.offset
+        self._hops: Final = start + 4
+        self._offsets: Final = start + 4 + 8 * count
+        self._entries: Final = start + 4 + 12 * count
         self._end: Final = end
+        if self._entries > len(data):
+            raise damaged_partial_error()
 
     def hop(self, index: i64) -> i64:
         """Returns the start time (µs) of a hop."""

@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Final, final
 
 from tondo.features.algebra.bytes import BinaryReader, damaged_partial_error
-from tondo.features.algebra.cells import NEVER, OpenCell
+from tondo.features.algebra.cells import OpenCell
 from tondo.features.algebra.interface import Partial
 from tondo.features.algebra.rows import ALWAYS, ValueWriter
 from tondo.features.algebra.storage import Slot
@@ -28,17 +28,25 @@ class WindowReader:
         for slot in slots:
             self._count = max(self._count, int(slot.place) + 1)
         self._ttl: Final = ALWAYS if ttl is None or self._lookback else ttl
+        self._is_in_order: Final = all(
+            slot.is_owner and int(slot.place) == index for index, slot in enumerate(slots)
+        )
 
     def read(self, cells: list[OpenCell], query_time: int, out: ValueWriter) -> None:
         """Appends the values. Without cells, they are ``absent``. Raises DamagedData."""
         try:
-            partials = self._stored_partials(cells, query_time, out)
+            parts = self._locate(cells, query_time, out)
+            is_single = len(parts) == 1 and self._is_in_order
+            is_single = is_single and all(cell.waiting is None for cell in cells)
+            partials = None if is_single else self._merge(parts)
             for slot in self.slots:
+                if partials is None:
+                    value, state = slot.algebra.read_result(parts[0])
+                else:
+                    partial = self._with_due_events(slot, partials[slot.place], cells, query_time)
+                    value, state = slot.algebra.result(partial)
                 if self._ttl < ALWAYS and self._is_expired(slot, cells, query_time, out):
-                    out.add(None, "expired")
-                    continue
-                partial = self._with_due_events(slot, partials[slot.place], cells, query_time)
-                value, state = slot.algebra.result(partial)
+                    value, state = None, "expired"
                 out.add(value, state if len(cells) else "absent")
         except _DECODE_ERRORS:
             raise damaged_partial_error() from None
@@ -47,22 +55,20 @@ class WindowReader:
         """Returns the partial of the first aggregation. Raises DamagedData."""
         slot = self.slots[0]
         try:
-            stored = self._stored_partials(cells, query_time, ValueWriter())[slot.place]
+            stored = self._merge(self._locate(cells, query_time, ValueWriter()))[slot.place]
             return self._with_due_events(slot, stored, cells, query_time)
         except _DECODE_ERRORS:
             raise damaged_partial_error() from None
 
-    def _stored_partials(
-        self, cells: list[OpenCell], query_time: int, out: ValueWriter
-    ) -> list[Partial]:
-        """Merges the cells' partials, up to the last place that is needed."""
-        parts, partials = self._locate(cells, query_time, out), list[Partial]()
+    def _merge(self, parts: list[BinaryReader]) -> list[Partial]:
+        """Merges the entries' partials, up to the last place that is needed."""
+        partials: list[Partial] = [None] * self._count
         for place in range(self._count):
             algebra = self._group.mergers[place]
             partial = algebra.read(parts[0]) if len(parts) else algebra.empty()
             for index in range(1, len(parts)):
                 partial = algebra.merge(partial, algebra.read(parts[index]))
-            partials.append(partial)
+            partials[place] = partial
         return partials
 
     def _locate(
@@ -110,8 +116,7 @@ class WindowReader:
     ) -> bool:
         newest = -ALWAYS
         for cell in cells:
-            time = cell.newest_time(slot)
-            newest = newest if time == NEVER else max(newest, time)
+            newest = max(newest, cell.newest_time(slot))
             if cell.waiting is not None:
                 for order, values in cell.waiting:
                     value = values[slot.index]

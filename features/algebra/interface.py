@@ -65,6 +65,22 @@ class Algebra:
         """Consumes a partial of each reader, and writes their merge."""
         self.write(self.merge(self.read(a), self.read(b)), out)
 
+    def finish_encoded(self, data: BinaryReader) -> Any:
+        """Consumes a partial, and returns its final value."""
+        return self.finish(self.read(data))
+
+    def read_result(self, data: BinaryReader) -> ValueAndState:
+        """Consumes a partial, and returns its ``result``."""
+        start = data.offset
+        try:
+            value = self.finish_encoded(data)
+        except ValueStateError:
+            value = None
+        if value:
+            return value, "value"
+        data.offset = start  # the state depends on the partial
+        return self.result(self.read(data))
+
     def result(self, partial: Partial) -> ValueAndState:
         """Returns the final value with its state."""
         try:

@@ -1,7 +1,8 @@
 # compiled with mypyc
 """The algebras of the basic aggregations.
 
-The sums repeat ``merge_encoded``: with their exact types, the compiled code allocates no partials.
+The sums repeat ``merge_encoded`` and ``finish_encoded``: with their exact types, the compiled code
+allocates no partials.
 """
 
 from __future__ import annotations
@@ -53,6 +54,9 @@ class Count(Algebra):
     def merge_encoded(self, a: BinaryReader, b: BinaryReader, out: BinaryWriter) -> None:
         self.write(self.merge(self.read(a), self.read(b)), out)
 
+    def finish_encoded(self, data: BinaryReader) -> Any:
+        return self.finish(self.read(data))
+
 
 @final
 class IntSum(Algebra):
@@ -93,6 +97,9 @@ class IntSum(Algebra):
 
     def merge_encoded(self, a: BinaryReader, b: BinaryReader, out: BinaryWriter) -> None:
         self.write(self.merge(self.read(a), self.read(b)), out)
+
+    def finish_encoded(self, data: BinaryReader) -> Any:
+        return self.finish(self.read(data))
 
 
 @final
@@ -139,6 +146,9 @@ class FloatSum(Algebra):
     def merge_encoded(self, a: BinaryReader, b: BinaryReader, out: BinaryWriter) -> None:
         self.write(self.merge(self.read(a), self.read(b)), out)
 
+    def finish_encoded(self, data: BinaryReader) -> Any:
+        return self.finish(self.read(data))
+
 
 @final
 class Variance(Algebra):
@@ -183,6 +193,9 @@ class Variance(Algebra):
 
     def merge_encoded(self, a: BinaryReader, b: BinaryReader, out: BinaryWriter) -> None:
         self.write(self.merge(self.read(a), self.read(b)), out)
+
+    def finish_encoded(self, data: BinaryReader) -> Any:
+        return self.finish(self.read(data))
 
 
 @final
@@ -295,10 +308,16 @@ def merge_entries(
         entries = a if len(a) else b
         return entries if len(entries) <= limit else entries[:limit]
     if limit == 1:
-        return (a[0] if _comes_first(a[0], b[0], newest_first, sort_key) else b[0],)
+        return (a[0] if _is_as_new(a[0], b[0], sort_key) == newest_first else b[0],)
     merged, i, j = list[Any](), 0, 0
     for _ in range(min(limit, len(a) + len(b))):
-        if j == len(b) or (i < len(a) and _comes_first(a[i], b[j], newest_first, sort_key)):
+        if i == len(a) or j == len(b):
+            takes_a = j == len(b)
+        elif newest_first:
+            takes_a = _is_as_new(a[i], b[j], sort_key)
+        else:  # ties differ at most in the bits of a NaN, and keep their order
+            takes_a = _is_as_new(b[j], a[i], sort_key)
+        if takes_a:
             merged.append(a[i])
             i += 1
         else:
@@ -307,11 +326,10 @@ def merge_entries(
     return tuple(merged)
 
 
-def _comes_first(a: Items, b: Items, newest_first: bool, sort_key: Callable[[Any], Any]) -> bool:
+def _is_as_new(a: Items, b: Items, sort_key: Callable[[Any], Any]) -> bool:
     a_time: int = a[0]
     b_time: int = b[0]
-    is_newer = bool(sort_key(a) >= sort_key(b)) if a_time == b_time else a_time > b_time
-    return is_newer == newest_first
+    return bool(sort_key(a) >= sort_key(b)) if a_time == b_time else a_time > b_time
 
 
 def write_entry(entry: Items, value: Any, out: BinaryWriter) -> None:

@@ -140,6 +140,8 @@ class GroupTiles:
     def _index_from(self, time: int) -> int:
         """Returns the index of the first hop that starts at or after a time."""
         low, high = 0, len(self.hops)
+        if high and self.hops[high - 1].start <= time:  # nearly all events are that new
+            return high - 1 if self.hops[high - 1].start == time else high
         while low < high:
             middle = (low + high) >> 1
             if self.hops[middle].start < time:

@@ -18,15 +18,14 @@ def test_the_reader_reverses_the_writer(value, time):
     out.integer(time)
     out.time(time)
     out.value(value)
-    out.word(time % 2**32)
     out.integer(time**3)
 
     def read(data):
         reader = BinaryReader(data, 1)
-        return [reader.integer(), reader.time(), reader.value(), reader.word(), reader.integer()]
+        return [reader.integer(), reader.time(), reader.value(), reader.integer()]
 
     data = b"a" + out.done()
-    assert repr(read(data)) == repr([time, time, value, time % 2**32, time**3])
+    assert repr(read(data)) == repr([time, time, value, time**3])
     for size in range(1, len(data)):
         with pytest.raises(DamagedData):
             read(data[:size])

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from mypy_extensions import mypyc_attr
 
-from tondo.features.algebra.cells import NEVER
+from tondo.features.algebra.cells import NEVER, OpenCell
 from tondo.features.algebra.finishing import WindowReader
 from tondo.features.algebra.interface import ValueAndState
 from tondo.features.algebra.layouts import algebra_for_layout, layout_of
@@ -124,16 +124,17 @@ class ViewReader:
         if version is not last_read[0] or not is_same:
             coverage = self._coverage(version, positions)
             self._last_read = version, positions, coverage  # at once, since threads share a reader
-        blobs: list[bytes] = [] if (tail := result.tail) is None else [tail]
+        tail: bytes | None = result.tail
         heads: tuple[bytes | None, ...] = result.heads
+        blobs: tuple[bytes, ...] = () if tail is None else (tail,)
         for head in heads:
             if head is not None:
-                blobs.append(head)
-        entry = CachedEntity(tuple(blobs), coverage, now, result.origin, _ENTRY_BYTES)
-        for cell in entry.cells():
-            entry.size += _BLOB_BYTES + len(cell.data) * self._factor
-        entry.size += self._row_bytes if len(blobs) else 0
-        return entry
+                blobs += (head,)
+        size = _ENTRY_BYTES + (self._row_bytes if len(blobs) else 0)
+        for blob in blobs:
+            OpenCell(coverage.storage, blob)  # a cell with a damaged header must not be cached
+            size += _BLOB_BYTES + len(blob) * self._factor
+        return CachedEntity(blobs, coverage, now, result.origin, size)
 
     def _coverage(self, version: Version | None, heads: tuple[Head, ...]) -> Coverage:
         if version is None:
