@@ -12,6 +12,30 @@ install_finder()  # every package with compiled modules imports this one first
 
 TYPE_CHECKING = False  # importing `typing` would take longer than this module
 if TYPE_CHECKING:
+    from tondo.features.aggregations.approx_distinct import approx_distinct
+    from tondo.features.aggregations.approx_quantiles import approx_quantiles
+    from tondo.features.aggregations.corr import corr
+    from tondo.features.aggregations.count import count
+    from tondo.features.aggregations.cov import cov
+    from tondo.features.aggregations.decayed_mean import decayed_mean
+    from tondo.features.aggregations.decayed_sum import decayed_sum
+    from tondo.features.aggregations.distinct import distinct
+    from tondo.features.aggregations.first import first
+    from tondo.features.aggregations.histogram import histogram
+    from tondo.features.aggregations.kurtosis import kurtosis
+    from tondo.features.aggregations.last import last
+    from tondo.features.aggregations.max import max
+    from tondo.features.aggregations.mean import mean
+    from tondo.features.aggregations.median import median
+    from tondo.features.aggregations.min import min
+    from tondo.features.aggregations.mode import mode
+    from tondo.features.aggregations.quantile import quantile
+    from tondo.features.aggregations.skew import skew
+    from tondo.features.aggregations.slope import slope
+    from tondo.features.aggregations.stddev import stddev
+    from tondo.features.aggregations.sum import sum
+    from tondo.features.aggregations.top_k import top_k
+    from tondo.features.aggregations.variance import variance
     from tondo.features.authoring import FeatureView, Label, RequestView, Source
     from tondo.features.definitions.derivations import RayData, Select
     from tondo.features.definitions.expectations import Expect
@@ -31,32 +55,6 @@ if TYPE_CHECKING:
         NotFound,
         TondoError,
         Unavailable,
-    )
-    from tondo.features.language.aggregate_functions import (
-        approx_distinct,
-        approx_quantiles,
-        corr,
-        count,
-        cov,
-        decayed_mean,
-        decayed_sum,
-        distinct,
-        first,
-        histogram,
-        kurtosis,
-        last,
-        max,
-        mean,
-        median,
-        min,
-        mode,
-        quantile,
-        skew,
-        slope,
-        stddev,
-        sum,
-        top_k,
-        variance,
     )
     from tondo.features.language.aggregations import Aggregation, events
     from tondo.features.language.event_sequences import last_events

@@ -13,6 +13,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+import tondo.features
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.report import (
     Json,
@@ -23,7 +24,6 @@ from tondo.examples.bench.report import (
     run_in_new_process,
 )
 from tondo.features import Entity, FeatureView, Library, Source, col, days, resolve
-from tondo.features.language import aggregate_functions
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_local
@@ -45,7 +45,7 @@ VIEW = FeatureView(
     entity=Entity("k", key="k", type=int),
     source=SOURCE,
     features={
-        f"{name}_{kind}_{length}d": getattr(aggregate_functions, kind)(col(name)).over(days(length))
+        f"{name}_{kind}_{length}d": getattr(tondo.features, kind)(col(name)).over(days(length))
         for name in _COLUMNS
         for kind in _AGGREGATIONS
         for length in _WINDOW_DAYS

@@ -24,10 +24,10 @@ OVERFLOW: Final = "over"
 BUCKETS_PER_OCTAVE: Final = 64
 """Buckets per power of two; the middle of a bucket is within 1/128 of each of its values."""
 _ZERO_BUCKET: Final = 0
-_BUCKET_BIAS: Final = 1_100 * BUCKETS_PER_OCTAVE
+BUCKET_BIAS: Final = 1_100 * BUCKETS_PER_OCTAVE
 """The bias that keeps the bucket indexes of positive values above zero."""
-_INFINITY_BUCKET: Final = _BUCKET_BIAS + 1_100 * BUCKETS_PER_OCTAVE
-_NAN_BUCKET: Final = -_INFINITY_BUCKET - 1
+INFINITY_BUCKET: Final = BUCKET_BIAS + 1_100 * BUCKETS_PER_OCTAVE
+NAN_BUCKET: Final = -INFINITY_BUCKET - 1
 
 
 class BoundedMap(Algebra):
@@ -212,29 +212,27 @@ def format_map_key(value: Any) -> str:
 def bucket_index(value: float) -> int:
     """Returns a value's bucket index. Indexes preserve value order, with NaN first."""
     if value != value:
-        return _NAN_BUCKET
+        return NAN_BUCKET
     if value == 0:
         return _ZERO_BUCKET
     if math.isinf(value):
-        return _INFINITY_BUCKET if value > 0 else -_INFINITY_BUCKET
+        return INFINITY_BUCKET if value > 0 else -INFINITY_BUCKET
     fraction, exponent = math.frexp(abs(value))
     bucket = (
-        _BUCKET_BIAS
-        + exponent * BUCKETS_PER_OCTAVE
-        + int((fraction - 0.5) * 2 * BUCKETS_PER_OCTAVE)
+        BUCKET_BIAS + exponent * BUCKETS_PER_OCTAVE + int((fraction - 0.5) * 2 * BUCKETS_PER_OCTAVE)
     )
     return bucket if value > 0 else -bucket
 
 
 def bucket_midpoint(bucket: int) -> float:
     """Returns the midpoint of a bucket."""
-    if bucket == _NAN_BUCKET:
+    if bucket == NAN_BUCKET:
         return math.nan
     if bucket == _ZERO_BUCKET:
         return 0.0
-    if abs(bucket) == _INFINITY_BUCKET:
+    if abs(bucket) == INFINITY_BUCKET:
         return math.copysign(math.inf, bucket)
-    exponent, sub_bucket = divmod(abs(bucket) - _BUCKET_BIAS, BUCKETS_PER_OCTAVE)
+    exponent, sub_bucket = divmod(abs(bucket) - BUCKET_BIAS, BUCKETS_PER_OCTAVE)
     midpoint = 0.5 + (sub_bucket + 0.5) / (2 * BUCKETS_PER_OCTAVE)
     return math.copysign(_ldexp_or_inf(midpoint, exponent), bucket)
 

@@ -11,7 +11,6 @@ import pyarrow as pa
 
 from tondo.features.algebra.collections import Grouped
 from tondo.features.algebra.decay import Decayed
-from tondo.features.algebra.factories import create_algebra
 from tondo.features.algebra.interface import FAILED, Algebra
 from tondo.features.algebra.lists import pack_lists, to_sortable_array
 from tondo.features.algebra.newest_events import NULL_EVENT, NewestEvents
@@ -20,7 +19,7 @@ from tondo.features.algebra.storage import Group, Slot, Storage
 from tondo.features.algebra.wrappers import Fallible, Reversible
 from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregation_types import value_dtype
-from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.compile_columns import Column, ColumnFunction, compile_columns
 from tondo.features.language.equivalence import computation_key
 from tondo.features.language.expressions import Expr
@@ -177,12 +176,9 @@ def compile_aggregation(
     """
     dtype = value_dtype(spec, schema)
     is_fallible = any(can_fail(annotate_types(e, schema)) for e in spec.expressions())
-    base_algebra = create_algebra(spec, dtype)
-    algebra: Algebra = (
-        base_algebra
-        if spec.group is None
-        else Grouped(base_algebra, spec.kind in COUNT_AGGREGATIONS)
-    )
+    kind = KINDS[spec.kind]
+    base_algebra: Algebra = kind.algebra(spec, dtype)
+    algebra: Algebra = base_algebra if spec.group is None else Grouped(base_algebra, kind.is_count)
     algebra = algebra if before_image is None else Reversible(algebra)
     if spec.event_count is not None:
         algebra = NewestEvents(algebra, spec.event_count)
@@ -196,7 +192,7 @@ def compile_aggregation(
         inner=base_algebra,
         window=spec.window,
         hop=None if spec.window is None else resolve_hop(spec.window, view_hop),
-        is_count=spec.kind in COUNT_AGGREGATIONS,
+        is_count=kind.is_count,
         can_fail=is_fallible,
         _value=_compile_value(spec, schema),
         _group=compile_columns(spec.group, schema) if isinstance(spec.group, Expr) else None,

@@ -1,3 +1,4 @@
+# compiled with mypyc
 """Approximate distinct counts using HyperLogLog with 4,096 registers.
 
 A register holds the highest rank of its values. A maximum does not depend on the order or
@@ -11,130 +12,196 @@ call, and every hop would need a union to make its bytes canonical.
 
 from __future__ import annotations
 
+import math
 from hashlib import blake2b
-from typing import Any
+from typing import Any, Final, final
 
-import numpy as np
-from numpy.typing import NDArray
+from librt.strings import (
+    BytesWriter,
+    read_i64_be,
+    read_i64_le,
+    read_u16_le,
+    write_i64_le,
+    write_u16_le,
+)
+from mypy_extensions import i64, u8, u16
 
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter, damaged_partial_error
 from tondo.features.algebra.collections import nan_to_none
-from tondo.features.algebra.interface import Algebra, EventOrder, Partial
+from tondo.features.algebra.interface import Algebra, EventOrder
 
-Registers = NDArray[np.uint8]
-Floats = NDArray[np.float64]
-
-_PRECISION_BITS = 12
-REGISTER_COUNT = 1 << _PRECISION_BITS
-_RANK_BITS = 64 - _PRECISION_BITS
-RANK_COUNT = _RANK_BITS + 2
+REGISTER_COUNT: Final = 4_096
+_RANK_BITS: Final = 52
+"""The bits of a hash that do not choose the register."""
+RANK_COUNT: Final = _RANK_BITS + 2
 """The number of possible register values, from 0 (empty) to 53."""
-_PAIR_DTYPE = np.dtype([("register", "<u2"), ("rank", "u1")])
-_MAX_SPARSE_REGISTERS = REGISTER_COUNT // _PAIR_DTYPE.itemsize
-"""The maximum number of nonzero registers for which the sparse encoding saves space."""
-_ALPHA = 0.7213475204444817  # 1 / (2 ln 2)
+PAIR_BYTES: Final = 3
+"""A register's number takes two bytes, and its rank one."""
+_ALPHA: Final = 0.7213475204444817  # 1 / (2 ln 2)
+_EMPTY_HASH: Final = blake2b(digest_size=8)
 
 
+@final
 class HyperLogLog(Algebra):
-    """A HyperLogLog sketch, stored as sparse (register, rank) pairs or a dense array of ranks."""
+    """A sketch is its sorted (register, rank) pairs or, if shorter, every register's rank."""
 
-    def empty(self) -> Partial:
+    def empty(self) -> bytes:
         return b""
 
-    def add(self, partial: Partial, value: Any, order: EventOrder) -> Partial:
-        register, rank = register_and_rank(value)
-        registers = _unpack_registers(partial)
-        if registers[register] >= rank:
-            return partial
-        registers[register] = rank
-        return _pack_registers(registers)
+    def add(self, partial: bytes, value: Any, order: EventOrder) -> bytes:
+        return self.merge(partial, hash_values([value]))
 
-    def merge(self, a: Partial, b: Partial) -> Partial:
-        if not a or not b:
-            return a or b
-        return _pack_registers(np.maximum(_unpack_registers(a), _unpack_registers(b)))
+    def merge(self, a: bytes, b: bytes) -> bytes:
+        if len(a) == 0 or len(b) == 0:
+            return a if len(a) else b
+        if len(a) == REGISTER_COUNT or len(b) == REGISTER_COUNT:
+            return _merge_dense(a, b) if len(a) == REGISTER_COUNT else _merge_dense(b, a)
+        out = BytesWriter()
+        i: i64 = 0
+        j: i64 = 0
+        while i < len(a) or j < len(b):
+            x, y = _register_at(a, i), _register_at(b, j)
+            write_u16_le(out, u16(min(x, y)))
+            out.append(u8(max(a[i + 2] if x <= y else 0, b[j + 2] if y <= x else 0)))
+            i += PAIR_BYTES if x <= y else 0
+            j += PAIR_BYTES if y <= x else 0
+        return to_sketch(out.getvalue())
 
-    def finish(self, partial: Partial) -> int:
-        if not partial:
-            return 0
-        counts = np.bincount(_unpack_registers(partial), minlength=RANK_COUNT)
-        return int(estimate_cardinalities(counts[np.newaxis, :])[0])
+    def finish(self, partial: bytes) -> int:
+        counts = [0] * RANK_COUNT
+        step: i64 = 1 if len(partial) == REGISTER_COUNT else PAIR_BYTES
+        for index in range(i64(len(partial)) // step):
+            counts[partial[index * step + step - 1]] += 1
+        counts[0] += REGISTER_COUNT - len(partial) // int(step)
+        return estimate(counts)
 
-    def write(self, partial: Partial, out: BinaryWriter) -> None:
+    def write(self, partial: bytes, out: BinaryWriter) -> None:
         out.raw(partial)
 
-    def read(self, data: BinaryReader) -> Partial:
-        return _validate_sketch(data.raw())
+    def read(self, data: BinaryReader) -> bytes:
+        sketch = data.raw()
+        if not (_is_dense(sketch) if len(sketch) >= REGISTER_COUNT else _is_sparse(sketch)):
+            raise damaged_partial_error()
+        return sketch
 
 
-def register_and_rank(value: Any) -> tuple[int, int]:
-    """Hashes a value to a register and a rank; rank n ≥ 1 has probability 2⁻ⁿ."""
-    writer = BinaryWriter()
-    writer.value(nan_to_none(value))
-    digest = int.from_bytes(blake2b(writer.done(), digest_size=8).digest(), "big")
-    rank_bits = digest & ((1 << _RANK_BITS) - 1)
-    return digest >> _RANK_BITS, _RANK_BITS - rank_bits.bit_length() + 1
+def hash_values(values: list[Any]) -> bytes:
+    """Hashes each value to a (register, rank) pair; rank n ≥ 1 has probability 2⁻ⁿ."""
+    encoded, out, start = BinaryWriter(), BytesWriter(), _EMPTY_HASH.copy
+    for value in values:
+        encoded.value(nan_to_none(value))
+        hasher = start()
+        hasher.update(encoded.done())
+        bits = read_i64_be(hasher.digest(), 0)
+        write_u16_le(out, u16(bits >> _RANK_BITS & REGISTER_COUNT - 1))
+        out.append(u8(_RANK_BITS + 1 - int(bits & (1 << _RANK_BITS) - 1).bit_length()))
+    return out.getvalue()
 
 
-def estimate_cardinalities(counts: NDArray[np.int64]) -> NDArray[np.int64]:
-    """Estimates one distinct count per row of ``counts``.
+def to_sketch(pairs: bytes) -> bytes:
+    """Returns the sketch with these sorted pairs."""
+    return pairs if len(pairs) < REGISTER_COUNT else _merge_dense(bytes(REGISTER_COUNT), pairs)
 
-    Each row is a histogram of a sketch's register ranks, from 0 to 53.
+
+def estimate(counts: list[int], top: i64 = _RANK_BITS) -> int:
+    """Estimates the distinct count from the number of registers with each rank.
+
+    ``top`` saves time if no register has a higher rank.
     """
-    histograms = counts.astype(np.float64)
-    total = REGISTER_COUNT * _tau(1.0 - histograms[:, -1] / REGISTER_COUNT)
-    for rank in range(_RANK_BITS, 0, -1):
-        total = 0.5 * (total + histograms[:, rank])
-    total = total + REGISTER_COUNT * _sigma(histograms[:, 0] / REGISTER_COUNT)
-    return np.floor(_ALPHA * REGISTER_COUNT * REGISTER_COUNT / total + 0.5).astype(np.int64)
+    total = REGISTER_COUNT * _tau(1.0 - float(counts[_RANK_BITS + 1]) / REGISTER_COUNT)
+    for rank in range(min(top, i64(_RANK_BITS)), 0, -1):
+        total = 0.5 * (total + float(counts[rank]))
+    total = total + REGISTER_COUNT * _SIGMAS[counts[0]]
+    if total == 0:  # every register has the highest rank
+        raise damaged_partial_error()
+    return int(_ALPHA * REGISTER_COUNT * REGISTER_COUNT / total + 0.5)
 
 
-def _sigma(x: Floats) -> Floats:
+def estimate_in_turn(entries: bytes, exits: bytes, size: i64) -> bytes:
+    """Returns an estimate for each of ``size`` queries. All numbers are little-endian int64.
+
+    ``entries`` and ``exits`` are the sorted changes, each as query · RANK_COUNT + rank. From that
+    query on, one register more, or fewer, has at least that rank.
+    """
+    counts, out, value = [REGISTER_COUNT] + [0] * (RANK_COUNT - 1), BytesWriter(), 0
+    i: i64 = 0
+    j: i64 = 0
+    top: i64 = 0
+    for query in range(size):
+        start, changes = query * RANK_COUNT, i + j
+        while i < len(entries) and (rank := read_i64_le(entries, i) - start) < RANK_COUNT:
+            counts[rank - 1] -= 1
+            counts[rank] += 1
+            top = max(top, rank)
+            i += 8
+        while j < len(exits) and (rank := read_i64_le(exits, j) - start) < RANK_COUNT:
+            counts[rank - 1] += 1
+            counts[rank] -= 1
+            j += 8
+        if i + j != changes:
+            while top and not counts[top]:
+                top -= 1
+            value = estimate(counts, top)
+        write_i64_le(out, value)
+    return out.getvalue()
+
+
+def _sigma(x: float) -> float:
     """Computes Ertl's σ(x) = x + Σ 2ᵏ⁻¹ x^(2ᵏ), k ≥ 1, to convergence. σ(1) is infinite."""
-    total, power, previous_total = x.copy(), 1.0, np.full_like(x, -1.0)
-    total[x == 1.0] = np.inf
-    while not np.array_equal(total, previous_total):
-        x, previous_total = x * x, total
+    total, power, previous = math.inf if x == 1.0 else x, 1.0, -1.0
+    while total != previous:
+        x, previous = x * x, total
         total, power = total + x * power, power * 2.0
     return total
 
 
-def _tau(x: Floats) -> Floats:
+def _tau(x: float) -> float:
     """Computes Ertl's τ(x) = (1 − x − Σ 2⁻ᵏ (1 − x^(2⁻ᵏ))²) / 3, k ≥ 1, to convergence."""
-    is_boundary = (x == 0.0) | (x == 1.0)
-    total, power, previous_total = 1.0 - x, 1.0, np.full_like(x, -1.0)
-    while not np.array_equal(total, previous_total):
-        x, previous_total, power = np.sqrt(x), total, power * 0.5
+    if x == 0.0 or x == 1.0:
+        return 0.0
+    total, power, previous = 1.0 - x, 1.0, -1.0
+    while total != previous:
+        x, previous, power = math.sqrt(x), total, power * 0.5
         total = total - (1.0 - x) * (1.0 - x) * power
-    return np.where(is_boundary, 0.0, total / 3.0)
+    return total / 3.0
 
 
-def _unpack_registers(partial: bytes) -> Registers:
-    if len(partial) == REGISTER_COUNT:
-        return np.frombuffer(partial, dtype=np.uint8).copy()
-    pairs = np.frombuffer(partial, dtype=_PAIR_DTYPE)
-    registers = np.zeros(REGISTER_COUNT, dtype=np.uint8)
-    registers[pairs["register"]] = pairs["rank"]
-    return registers
+_SIGMAS: Final[list[float]] = [_sigma(n / REGISTER_COUNT) for n in range(REGISTER_COUNT + 1)]
+"""By the number of empty registers."""
 
 
-def _pack_registers(registers: Registers) -> bytes:
-    indexes = np.flatnonzero(registers)
-    if len(indexes) > _MAX_SPARSE_REGISTERS:
-        return registers.tobytes()
-    pairs = np.empty(len(indexes), dtype=_PAIR_DTYPE)
-    pairs["register"], pairs["rank"] = indexes, registers[indexes]
-    return pairs.tobytes()
+def _register_at(pairs: bytes, offset: i64) -> i64:
+    """Past the end, it is higher than any register."""
+    return i64(read_u16_le(pairs, offset)) if offset < len(pairs) else REGISTER_COUNT
 
 
-def _validate_sketch(partial: bytes) -> bytes:
-    if len(partial) != REGISTER_COUNT:
-        pair_count, remainder = divmod(len(partial), _PAIR_DTYPE.itemsize)
-        if remainder or pair_count > _MAX_SPARSE_REGISTERS:
-            raise damaged_partial_error()
-        if (np.frombuffer(partial, dtype=_PAIR_DTYPE)["register"] >= REGISTER_COUNT).any():
-            raise damaged_partial_error()
-    registers = _unpack_registers(partial)
-    if registers.max(initial=0) >= RANK_COUNT or _pack_registers(registers) != partial:
-        raise damaged_partial_error()
-    return partial
+def _merge_dense(dense: bytes, other: bytes) -> bytes:
+    out = BytesWriter()
+    out.write(dense)
+    if len(other) == REGISTER_COUNT:
+        for register in range(i64(REGISTER_COUNT)):
+            out[register] = u8(max(dense[register], other[register]))
+    else:
+        for index in range(i64(len(other)) // PAIR_BYTES):
+            register = _register_at(other, index * PAIR_BYTES)
+            out[register] = u8(max(dense[register], other[index * PAIR_BYTES + 2]))
+    return out.getvalue()
+
+
+def _is_sparse(sketch: bytes) -> bool:
+    last: i64 = -1
+    for index in range(i64(len(sketch)) // PAIR_BYTES):
+        register, rank = _register_at(sketch, index * PAIR_BYTES), sketch[index * PAIR_BYTES + 2]
+        if not (last < register < REGISTER_COUNT and 0 < rank < RANK_COUNT):
+            return False
+        last = register
+    return len(sketch) % PAIR_BYTES == 0
+
+
+def _is_dense(sketch: bytes) -> bool:
+    used: i64 = 0
+    for index in range(i64(len(sketch))):
+        if sketch[index] >= RANK_COUNT:
+            return False
+        used += 1 if sketch[index] else 0
+    return len(sketch) == REGISTER_COUNT and used * PAIR_BYTES > REGISTER_COUNT

@@ -300,6 +300,11 @@ class TopK(Algebra):
         return tuple(data.value())
 
 
+def create_sum(kind: str, dtype: str) -> Algebra:
+    """Returns the algebra of ``sum`` or ``mean`` for an input type."""
+    return FloatSum(kind) if dtype == "float" else IntSum(kind)
+
+
 def merge_entries(
     a: Items, b: Items, limit: int, newest_first: bool, sort_key: Callable[[Any], Any]
 ) -> Items:

@@ -19,7 +19,10 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.values.dtypes import DType
+from tondo.features.algebra.kinds import FirstLast
+from tondo.features.algebra.ranking import DistinctFirstLast
+from tondo.features.language.aggregations import Aggregation
+from tondo.features.values.dtypes import DType, field_dtypes, is_list
 
 _SIGN_BIT, _MAGNITUDE_MASK = np.uint64(1 << 63), np.uint64((1 << 63) - 1)
 _NULL_CODE, _NAN_CODE = 0, 1
@@ -197,3 +200,11 @@ _DECODERS_BY_DTYPE: dict[DType, Callable[[bytes], list[Any]]] = {
     "list<float>": _unpack_floats,
     "list<str>": _unpack_strings,
 }
+
+
+def create_first_last(spec: Aggregation, dtype: DType) -> FirstLast:
+    """Returns the algebra of ``first`` or ``last``, which unpacks lists and records."""
+    if spec.position is not None:
+        return FirstLast(spec.kind, spec.k, get_field_decoder(field_dtypes(dtype), spec.position))
+    algebra = DistinctFirstLast if spec.is_distinct else FirstLast
+    return algebra(spec.kind, spec.k, get_list_decoder(dtype) if is_list(dtype) else None)

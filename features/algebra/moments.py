@@ -1,7 +1,7 @@
 """Statistics that follow from exact sums of products: slope, cov, corr, skew and kurtosis.
 
-Each formula is written once, and runs on Python integers here and on columns of large integers in
-the batch kernel. Only the final quotient is rounded.
+Each formula is written once, in its aggregation's file, and runs on Python integers here and on
+columns of large integers in the batch kernel. Only the final quotient is rounded.
 """
 
 from __future__ import annotations
@@ -28,43 +28,8 @@ Product = tuple[int, ...]
 """The indexes of the inputs to multiply. For the inputs (y, x), ``(1, 1)`` is x²."""
 
 
-class Quotient(NamedTuple):
-    """The factors of a numerator, and those of a denominator that is not negative."""
-
-    numerator: tuple[Any, ...]
-    denominator: tuple[Any, ...]
-
-
-def _slope(is_sample: bool, n: Any, y: Any, x: Any, xy: Any, xx: Any) -> Quotient:
-    return Quotient((n * xy - x * y,), (n * xx - x * x,))
-
-
-def _covariance(is_sample: bool, n: Any, y: Any, x: Any, xy: Any) -> Quotient:
-    return Quotient((n * xy - x * y,), (n * (n - 1 if is_sample else n),))
-
-
-def _correlation(is_sample: bool, n: Any, y: Any, x: Any, xy: Any, xx: Any, yy: Any) -> Quotient:
-    covariance = n * xy - x * y
-    return Quotient((covariance, covariance), (n * xx - x * x, n * yy - y * y))
-
-
-def _skew(is_sample: bool, n: Any, s1: Any, s2: Any, s3: Any) -> Quotient:
-    # mk is the k-th central moment times n**k.
-    square = s1 * s1
-    m2 = n * s2 - square
-    m3 = n * n * s3 - s1 * (m2 * 3 + square)
-    if is_sample:
-        return Quotient((m3, m3, n * (n - 1)), (m2, m2, m2, (n - 2) * (n - 2)))
-    return Quotient((m3, m3), (m2, m2, m2))
-
-
-def _kurtosis(is_sample: bool, n: Any, s1: Any, s2: Any, s3: Any, s4: Any) -> Quotient:
-    m2 = n * s2 - s1 * s1
-    m2_squared = m2 * m2
-    excess = n * n * (n * s4 - s1 * s3 * 4 + s2 * s2 * 3) - m2_squared * 6  # m4 − 3 · m2²
-    if is_sample:
-        return Quotient((excess * (n + 1) + m2_squared * 6, n - 1), (m2_squared, (n - 2) * (n - 3)))
-    return Quotient((excess,), (m2_squared,))
+Quotient = tuple[tuple[Any, ...], tuple[Any, ...]]
+"""The factors of a numerator, and those of a denominator that is not negative."""
 
 
 class Statistic(NamedTuple):
@@ -75,6 +40,7 @@ class Statistic(NamedTuple):
         degrees: Doubling input ``i`` multiplies the quotient by ``2**degrees[i]``.
         min_sample: The minimum number of values with the correction for a sample.
         is_root: Whether the result is the quotient's square root, signed like its first factor.
+        is_rate: Whether the result is per day if the second input is a time.
     """
 
     formula: Callable[..., Quotient]
@@ -82,17 +48,7 @@ class Statistic(NamedTuple):
     degrees: tuple[int, ...]
     min_sample: int = 2
     is_root: bool = False
-
-
-_PAIR_PRODUCTS = ((0,), (1,), (0, 1), (1, 1), (0, 0))
-_POWERS = ((0,), (0, 0), (0, 0, 0), (0, 0, 0, 0))
-STATISTICS = {
-    "slope": Statistic(_slope, _PAIR_PRODUCTS[:4], (1, -1)),
-    "cov": Statistic(_covariance, _PAIR_PRODUCTS[:3], (1, 1)),
-    "corr": Statistic(_correlation, _PAIR_PRODUCTS, (0, 0), is_root=True),
-    "skew": Statistic(_skew, _POWERS[:3], (0,), min_sample=3, is_root=True),
-    "kurtosis": Statistic(_kurtosis, _POWERS, (0,), min_sample=4),
-}
+    is_rate: bool = False
 
 
 class ProductSums(Algebra):
@@ -131,15 +87,15 @@ class ProductSums(Algebra):
 
 
 class Moments(ProductSums):
-    """One of the ``STATISTICS``, of numbers or of packed pairs."""
+    """A statistic of numbers or of packed pairs."""
 
-    def __init__(self, kind: str, dtype: DType, is_population: bool) -> None:
-        self.statistic = STATISTICS[kind]
+    def __init__(self, statistic: Statistic, dtype: DType, is_population: bool) -> None:
+        self.statistic = statistic
         super().__init__(self.statistic.products)
         self.dtypes = input_dtypes(dtype)
         self.min_count = 1 if is_population else self.statistic.min_sample
         self._is_sample = not is_population
-        self._is_per_day = kind == "slope" and self.dtypes[1] == "time"
+        self._is_per_day = statistic.is_rate and self.dtypes[1] == "time"
 
     def add(self, partial: Partial, value: Any, order: EventOrder) -> Partial:
         inputs = unpack_pair(value, self.dtypes) if len(self.dtypes) == 2 else (value,)
@@ -149,7 +105,7 @@ class Moments(ProductSums):
         """Applies the formula to integers, or to columns of integers."""
         quotient = self.statistic.formula(self._is_sample, count, *sums)
         if self._is_per_day:
-            return Quotient((*quotient.numerator, DAY), quotient.denominator)
+            return (*quotient[0], DAY), quotient[1]
         return quotient
 
     def finish(self, partial: Partial) -> float | None:

@@ -23,27 +23,12 @@ MAX_ROUNDED_VALUES: Final = 2_100 << KEPT_BITS
 """More than the number of floats with that many bits, so a quantile never overflows."""
 
 
-class ValueCounts(BoundedMap):
-    """Base class for aggregations whose partials map each value to its count."""
-
-    def __init__(self, bound: int) -> None:
-        super().__init__(Count(), bound, "distinct values")
-
-    def count_entries(self, entries: Iterable[Any]) -> Partial:
-        """Returns the partial of these entries, without copying it for each one as ``add`` does."""
-        counts: dict[Any, int] = {}
-        for value in entries:
-            entry = value if value == value else None
-            counts[entry] = counts.get(entry, 0) + 1
-        return self._enforce_limit(counts)
-
-
 @final
-class Mode(ValueCounts):
+class Mode(BoundedMap):
     """The most frequent value, or the smallest of several. NaN is one value, and the lowest."""
 
     def __init__(self) -> None:
-        super().__init__(MAX_DISTINCT_VALUES)
+        super().__init__(Count(), MAX_DISTINCT_VALUES, "distinct values")
 
     def finish(self, partial: Partial) -> Any:
         counts = self.entries(partial)
@@ -56,7 +41,7 @@ class Mode(ValueCounts):
 
 
 @final
-class Quantile(ValueCounts):
+class Quantile(BoundedMap):
     """A linearly interpolated quantile. Partials count each value.
 
     Unless ``is_exact``, a partial of more than ``MAX_EXACT_VALUES`` values counts them rounded, and
@@ -65,16 +50,12 @@ class Quantile(ValueCounts):
     """
 
     def __init__(self, share: float, *, is_exact: bool) -> None:
-        super().__init__(MAX_ROUNDED_VALUES)
+        super().__init__(Count(), MAX_ROUNDED_VALUES, "distinct values")
         self.share = share
         self.is_exact = is_exact
 
     def add(self, partial: Partial, value: Any, order: EventOrder) -> Partial:
         return self.merge(partial, {float(value) if value == value else None: 1})
-
-    def count_entries(self, entries: Iterable[Any]) -> Partial:
-        counts = super().count_entries(entries)
-        return _round_entries(counts, counts) if self._is_rounded(counts) else counts
 
     def merge(self, a: Partial, b: Partial) -> Partial:
         counts = self.entries(a).copy()
@@ -83,9 +64,6 @@ class Quantile(ValueCounts):
         if not self._is_rounded(counts):
             return counts
         return _round_entries(counts, [*self._exact_entries(a), *self._exact_entries(b)])
-
-    def _enforce_limit(self, entries: dict[Any, Any]) -> Partial:
-        return entries  # rounding bounds them
 
     def _is_rounded(self, counts: dict[Any, int]) -> bool:
         return not self.is_exact and (

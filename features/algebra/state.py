@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, final
 
-from mypy_extensions import i64, mypyc_attr
+from mypy_extensions import mypyc_attr
 
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.cells import (
@@ -22,14 +22,11 @@ from tondo.features.algebra.cells import (
 )
 from tondo.features.algebra.interface import EventOrder
 from tondo.features.algebra.storage import Storage
-from tondo.features.algebra.tiles import GroupTiles, add_to_tile, hop_of, merge_tiles
+from tondo.features.algebra.tiles import GroupTiles, add_to_tile, hop_of
 
 if TYPE_CHECKING:
     from tondo.features.algebra.compiled import Slots
     from tondo.features.algebra.view import EventRow
-
-TileUpdate = tuple[int, int, Any]
-"""An entity's index in a block of events, a hop (µs), and the block's tile for that hop."""
 
 
 @final
@@ -56,11 +53,13 @@ class EntityState:
         else:
             self.waiting.append((order, row.values))
 
-    def merge(self, slot_index: i64, hop: int, tile: Any) -> None:
-        """Merges ``tile`` into a slot's state for the hop that starts at ``hop`` (µs)."""
-        slot = self._storage.slots[slot_index]
-        tiles = self.groups[slot.group.number].tiles_at(hop)
-        tiles[slot.place] = merge_tiles(slot, tiles[slot.place], tile)
+    def merge(self, dump: bytes) -> None:
+        """Adds the events of another state, given its ``dump``. Raises DamagedData."""
+        reader = BinaryReader(dump)
+        self.newest = max(self.newest, int(reader.time()))
+        for slot in self._storage.slots:
+            self.groups[slot.group.number].merge(slot.place, reader)
+        self.waiting += read_future_events(reader)
 
     def settle(self, min_query_time: int) -> None:
         """Aggregates buffered events that are now due, and drops expired tiles.
@@ -117,40 +116,6 @@ class EntityState:
     @staticmethod
     def load(slots: Slots, data: bytes) -> EntityState:
         """Deserializes the output of ``dump``. Raises DamagedData if it is corrupt."""
-        state, reader = EntityState(slots), BinaryReader(data)
-        state.newest = reader.time()
-        for slot in state._storage.slots:
-            state.groups[slot.group.number].load(slot.place, reader)
-        state.waiting = read_future_events(reader)
+        state = EntityState(slots)
+        state.merge(data)
         return state
-
-
-@final
-class TileFeed:
-    """Hands out a block's updates, which are sorted by entity, one entity after the other."""
-
-    def __init__(self, by_slot: list[list[TileUpdate]], newest: list[int]) -> None:
-        self._columns: Final = [_Column(index, each) for index, each in enumerate(by_slot) if each]
-        self._newest: Final = newest
-        self._entity = 0
-
-    def merge_next(self, state: EntityState) -> None:
-        """Merges the updates of the next entity into its state."""
-        state.newest = max(state.newest, self._newest[self._entity])
-        for column in self._columns:
-            while column.cursor < len(column.updates):
-                entity, hop, tile = column.updates[column.cursor]
-                if entity != self._entity:
-                    assert entity > self._entity, "updates are sorted by entity"
-                    break
-                state.merge(column.slot_index, hop, tile)
-                column.cursor += 1
-        self._entity += 1
-
-
-@final
-class _Column:
-    def __init__(self, slot_index: i64, updates: list[TileUpdate]) -> None:
-        self.slot_index: Final = slot_index
-        self.updates: Final = updates
-        self.cursor: i64 = 0

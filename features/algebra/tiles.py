@@ -126,16 +126,20 @@ class GroupTiles:
                 out.time(tile[1])
             out.written(self._encode_latest()[place])
 
-    def load(self, place: i64, data: BinaryReader) -> None:
-        """Reverses ``dump``."""
+    def merge(self, place: i64, data: BinaryReader) -> None:
+        """Merges what ``dump`` has written into a member's tiles."""
         algebra = self._group.algebras[place]
         for _ in range(data.count()):
             tiles = self.tiles_at(data.integer())
+            old = tiles[place]
             if self._group.hop:
-                tiles[place] = algebra.read(data)
+                partial = algebra.read(data)
+                tiles[place] = partial if old is None else algebra.merge(old, partial)
             else:
-                newest_time = data.time()
-                tiles[place] = algebra.read(data), newest_time
+                time, partial = int(data.time()), algebra.read(data)
+                if old is not None:
+                    time, partial = max(time, int(old[1])), algebra.merge(old[0], partial)
+                tiles[place] = partial, time
 
     def _index_from(self, time: int) -> int:
         """Returns the index of the first hop that starts at or after a time."""
@@ -214,15 +218,6 @@ def add_to_tile(slot: Slot, tile: Any, value: Any, order: EventOrder) -> Any:
     partial, time = (algebra.empty(), NEVER) if tile is None else tile
     time = max(time, order[0]) if slot.advances_time(value) else time
     return algebra.add(partial, value, order), time
-
-
-def merge_tiles(slot: Slot, a: Any, b: Any) -> Any:
-    """Returns a tile with the events of both. The first may be None."""
-    if a is None:
-        return b
-    if slot.group.hop:
-        return slot.algebra.merge(a, b)
-    return slot.algebra.merge(a[0], b[0]), max(a[1], b[1])
 
 
 def _running_merges(

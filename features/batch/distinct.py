@@ -12,19 +12,14 @@ import pyarrow.compute as pc
 
 from tondo.features.algebra.collections import format_map_key
 from tondo.features.algebra.compiled import to_plain_list
-from tondo.features.algebra.hyperloglog import (
-    RANK_COUNT,
-    REGISTER_COUNT,
-    estimate_cardinalities,
-    register_and_rank,
-)
+from tondo.features.algebra.hyperloglog import RANK_COUNT, estimate_in_turn, hash_values
 from tondo.features.batch import covering
 from tondo.features.batch.order import argsort_by_pair
 from tondo.features.batch.queries import Intervals, Ints
 from tondo.features.batch.sums import AggregateResult
 from tondo.features.language.aggregations import MAX_DISTINCT_VALUES
 
-_BATCH_SIZE = 4_096
+_PAIR = np.dtype([("register", "<u2"), ("rank", "u1")])
 
 
 def distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> AggregateResult:
@@ -65,29 +60,24 @@ def _remove_overlaps(intervals: Intervals, pair_codes: Ints) -> Intervals:
 def approx_distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> AggregateResult:
     """Estimates the distinct count per query from HyperLogLog registers."""
     intervals, values, entities = _sort_by_end(intervals, values, entities)
-    unique_values = values.unique()
-    register_ranks = np.array(
-        [
-            register_and_rank(v)
-            for v in to_plain_list(unique_values, conversion_dtype(unique_values))
-        ]
-        or [(0, 0)]
-    )
-    codes = values.dictionary_encode().indices.to_numpy(zero_copy_only=False)
-    registers, ranks = register_ranks[codes].T
+    registers, ranks = registers_and_ranks(values)
     order, pair_codes = argsort_by_pair(entities, registers)
-    return AggregateResult(
-        pa.array(
-            _estimate_counts(
-                *_find_register_changes(intervals.chosen(order), pair_codes, ranks[order])
-            )
-        )
-    )
+    entries, exits = _find_register_changes(intervals.chosen(order), pair_codes, ranks[order])
+    counts = estimate_in_turn(entries.tobytes(), exits.tobytes(), int(intervals.size))
+    return AggregateResult(pa.array(np.frombuffer(counts, np.int64)))
+
+
+def registers_and_ranks(values: pa.Array) -> tuple[Ints, Ints]:
+    """Returns each value's HyperLogLog register and rank. Equal values are hashed once."""
+    encoded = values.dictionary_encode()
+    hashes = hash_values(to_plain_list(encoded.dictionary, conversion_dtype(values)))
+    pairs = np.frombuffer(hashes, _PAIR)[np.asarray(encoded.indices)]
+    return pairs["register"].astype(np.int64), pairs["rank"].astype(np.int64)
 
 
 def _find_register_changes(
     intervals: Intervals, pair_codes: Ints, ranks: Ints
-) -> tuple[Ints, Ints, int]:
+) -> tuple[Ints, Ints]:
     """Finds the queries at which HyperLogLog registers reach or drop below each rank.
 
     Positions are encoded as query · RANKS + rank, and sorted. Each rank is half as likely as the
@@ -107,30 +97,7 @@ def _find_register_changes(
         )
         starts.append(disjoint_intervals.first * RANK_COUNT + min_rank)
         stops.append(disjoint_intervals.end * RANK_COUNT + min_rank)
-    return np.sort(np.concatenate(starts)), np.sort(np.concatenate(stops)), intervals.size
-
-
-def _estimate_counts(entries: Ints, exits: Ints, size: int) -> Ints:
-    """Computes the HyperLogLog cardinality estimate for each query, in batches."""
-    counts = np.empty(size, dtype=np.int64)
-    previous_counts = np.zeros(RANK_COUNT, dtype=np.int64)
-    for start in range(0, size, _BATCH_SIZE):
-        end = min(start + _BATCH_SIZE, size)
-        register_counts = _count_changes(entries, start, end) - _count_changes(exits, start, end)
-        register_counts[0] += previous_counts
-        np.cumsum(register_counts, axis=0, out=register_counts)
-        previous_counts = register_counts[-1].copy()
-        register_counts[:, 0] = REGISTER_COUNT
-        register_counts[:, :-1] -= register_counts[:, 1:]
-        counts[start:end] = estimate_cardinalities(register_counts)
-    return counts
-
-
-def _count_changes(changes: Ints, start: int, end: int) -> Ints:
-    """Counts register changes for queries in ``[start, end)``; the shape is (queries, RANKS)."""
-    start_index, end_index = np.searchsorted(changes, [start * RANK_COUNT, end * RANK_COUNT])
-    cells = changes[start_index:end_index] - start * RANK_COUNT
-    return np.bincount(cells, minlength=(end - start) * RANK_COUNT).reshape(-1, RANK_COUNT)
+    return np.sort(np.concatenate(starts)), np.sort(np.concatenate(stops))
 
 
 def encode_as_strings(values: pa.Array) -> tuple[Ints, pa.Array]:

@@ -9,15 +9,23 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.algebra.compiled import CompiledAggregation
+from tondo.features.algebra.ranking import Quantile
 from tondo.features.batch import picks
+from tondo.features.batch.coarse_quantiles import is_rounding_coarse
 from tondo.features.batch.history import EventHistory, VisibleEvents
 from tondo.features.batch.order import sort_tied_runs
 from tondo.features.batch.queries import Ints
+from tondo.features.batch.ranking import distinct_ends, quantile
 from tondo.features.batch.sums import AggregateResult, SumAggregator
+from tondo.features.language.aggregations import Aggregation
 
 
 class EventValues:
-    """Non-null event values. ``signs`` is −1 for retractions."""
+    """Non-null event values. ``signs`` is −1 for retractions.
+
+    If the intervals' positions are not the spine's queries, ``queries`` has the query of each.
+    """
 
     def __init__(
         self,
@@ -26,7 +34,9 @@ class EventValues:
         values: pa.Array,
         signs: Ints | None,
         groups: pa.Array | None = None,
+        queries: Ints | None = None,
     ) -> None:
+        self._queries = queries
         self.intervals = visible_events.intervals
         self.signs = signs
         self._visible_events = visible_events
@@ -58,7 +68,8 @@ class EventValues:
     @property
     def query_times(self) -> Ints:
         """Each query's own time (µs), which a service's lag does not shift."""
-        return self._history.questions.times + self._history.lag
+        times = self._history.questions.times + self._history.lag
+        return times if self._queries is None else times[self._queries]
 
     def report_coarse_quantile(self, name: str) -> None:
         """Records that an aggregation's rounding hides most of the variation in these values."""
@@ -106,3 +117,19 @@ class EventValues:
     def _value_sort_keys(self, events: Ints) -> Sequence[Ints]:
         values = self._values_by_row.take(pa.array(self._visible_events.rows[events]))
         return (picks.tie_break_keys(values),)
+
+
+def first_or_last_values(spec: Aggregation, values: EventValues) -> AggregateResult:
+    """The kernel of ``first`` and ``last``."""
+    if not spec.is_distinct:
+        return values.ends(spec.kind, spec.k, spec.position)
+    values = values.in_order()
+    return distinct_ends(spec.kind, spec.k or 1, values.intervals, values.column, values.entities)
+
+
+def checked_quantile(slot: CompiledAggregation, values: EventValues) -> AggregateResult:
+    """The kernel of ``median`` and ``quantile``. It reports rounding that hides the variation."""
+    assert isinstance(slot.inner, Quantile)
+    if not slot.inner.is_exact and is_rounding_coarse(values.intervals, values.column):
+        values.report_coarse_quantile(slot.name)
+    return quantile(slot.inner, values.intervals, values.column, values.entities)

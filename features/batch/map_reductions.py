@@ -22,7 +22,7 @@ from tondo.features.batch.queries import Intervals, Ints, Mask
 from tondo.features.batch.segments import split_into_segments
 from tondo.features.batch.sums import AggregateResult, SumAggregator, count_events
 from tondo.features.definitions.plan import ViewPlan
-from tondo.features.language.aggregations import COUNT_AGGREGATIONS
+from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import Call, Col, Expr, Lit, Ref
@@ -62,7 +62,7 @@ def _extract(
     # An error in a reference always propagates, unlike one in an unused branch of when().
     if _is_reduction_of(name, expr) and (
         is_root
-        or plan.aggregations[name].kind in COUNT_AGGREGATIONS
+        or KINDS[plan.aggregations[name].kind].is_count
         or not can_fail(annotate_types(expr, plan.schema))
     ):
         reference = Ref(f"{name}#{expr.op}{len(calls)}")

@@ -6,9 +6,24 @@ import math
 
 import numpy as np
 
-from tondo.features.algebra.collections import BUCKETS_PER_OCTAVE
+from tondo.features.algebra.collections import (
+    BUCKET_BIAS,
+    BUCKETS_PER_OCTAVE,
+    INFINITY_BUCKET,
+    NAN_BUCKET,
+)
 from tondo.features.algebra.ranking import KEPT_BITS, MAX_ROUNDED
 from tondo.features.batch.digits import Floats
+from tondo.features.batch.order import Ints
+
+
+def bucket_indexes(values: Floats) -> Ints:
+    """The column-wise ``bucket_index``."""
+    fractions, exponents = np.frexp(np.abs(np.where(np.isfinite(values), values, 1.0)))
+    steps = ((fractions - 0.5) * 2 * BUCKETS_PER_OCTAVE).astype(np.int64)
+    buckets = BUCKET_BIAS + exponents.astype(np.int64) * BUCKETS_PER_OCTAVE + steps
+    buckets = np.where(np.isinf(values), INFINITY_BUCKET, buckets)
+    return np.select([values > 0, values < 0, values == 0], [buckets, -buckets, 0], NAN_BUCKET)
 
 
 def bucket_midpoints(values: Floats) -> Floats:

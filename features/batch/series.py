@@ -13,7 +13,6 @@ from tondo.features.algebra.collections import BoundedMap
 from tondo.features.algebra.compiled import AggregationInput, CompiledAggregation
 from tondo.features.algebra.ranking import Quantile
 from tondo.features.batch import covering, groups
-from tondo.features.batch.aggregators import aggregate_values
 from tondo.features.batch.event_values import EventValues
 from tondo.features.batch.event_windows import input_sort_keys, keep_newest
 from tondo.features.batch.history import EventHistory, VisibleEvents
@@ -22,6 +21,7 @@ from tondo.features.batch.map_reductions import Reductions, reduce_groups
 from tondo.features.batch.order import sort_tied_runs
 from tondo.features.batch.queries import Intervals, Ints, Mask
 from tondo.features.batch.sums import AggregateResult, count_events
+from tondo.features.language.aggregation_kinds import KINDS
 
 
 class WindowSeries:
@@ -87,7 +87,7 @@ class WindowSeries:
             return count_events(
                 self._events.intervals, _select_signs(self._inputs.signs, self._events)
             )
-        return aggregate_values(slot, self._values)
+        return _run_kernel(slot, self._values)
 
     def _aggregate_by_group(self, slot: CompiledAggregation) -> AggregateResult:
         return groups.aggregate_by_group(
@@ -105,7 +105,7 @@ class WindowSeries:
             if self._inputs.values is None:
                 return count_events(group_intervals)
             group_events = visible_events.chosen(events).over(group_intervals)
-            return aggregate_values(slot, self._select_values(group_events), queries)
+            return _run_kernel(slot, self._select_values(group_events, queries))
 
         entities = self._history.codes[visible_events.events]
         return groups.GroupedEvents(visible_events.intervals, names, entities, aggregate_group)
@@ -114,12 +114,14 @@ class WindowSeries:
     def _values(self) -> EventValues:
         return self._select_values(self._events)
 
-    def _select_values(self, visible_events: VisibleEvents) -> EventValues:
+    def _select_values(
+        self, visible_events: VisibleEvents, queries: Ints | None = None
+    ) -> EventValues:
         assert self._inputs.values is not None
         non_null_events = self._drop_nulls(visible_events)
         signs = _select_signs(self._inputs.signs, non_null_events)
         return EventValues(
-            non_null_events, self._history, self._inputs.values, signs, self._inputs.groups
+            non_null_events, self._history, self._inputs.values, signs, self._inputs.groups, queries
         )
 
     def _drop_nulls(self, visible_events: VisibleEvents) -> VisibleEvents:
@@ -215,3 +217,8 @@ def _with_errors(result: AggregateResult, errors: Mask | None) -> AggregateResul
         return result
     values = _mask_out(result, errors).values
     return AggregateResult(values, errors if result.errors is None else errors | result.errors)
+
+
+def _run_kernel(slot: CompiledAggregation, values: EventValues) -> AggregateResult:
+    result: AggregateResult = KINDS[slot.spec.kind].kernel(slot, values)
+    return result

@@ -13,6 +13,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.aggregations.count import count
 from tondo.features.batch.kernel import compute_derived_feature
 from tondo.features.batch.queries import Ints, Mask, to_contiguous
 from tondo.features.definitions.labels import (
@@ -26,7 +27,6 @@ from tondo.features.definitions.labels import (
 from tondo.features.definitions.plan import OutputFeature, ServicePlan, ViewPlan
 from tondo.features.definitions.views import Feature, FeatureView
 from tondo.features.durations import Duration
-from tondo.features.language.aggregate_functions import count
 from tondo.features.language.expressions import Ref, to_expr
 from tondo.features.values.dtypes import DType
 

@@ -8,6 +8,7 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.aggregations.count import count
 from tondo.features.algebra.view import to_micros_array, typed_columns
 from tondo.features.batch.kernel import compute_derived_feature
 from tondo.features.batch.queries import Ints
@@ -19,7 +20,6 @@ from tondo.features.definitions.views import source_units
 from tondo.features.durations import Duration
 from tondo.features.errors import BadInput
 from tondo.features.labels.coverage import measure_coverage, with_lake_schema
-from tondo.features.language.aggregate_functions import count
 from tondo.features.language.expressions import Expr, walk
 from tondo.features.language.previous import reject_previous
 from tondo.features.offline.joining.snapshots import pin_snapshots

@@ -13,9 +13,6 @@ from tondo.features.language.types import annotate_types, can_fail, infer_dtype
 from tondo.features.values.dtypes import DType, field_dtypes, is_list
 from tondo.features.values.naming import did_you_mean
 
-LIST_AGGREGATIONS = frozenset({"count", "first", "last"})
-REVERSIBLE_AGGREGATIONS = ("count", "sum", "mean")
-"""Aggregations that can subtract a canceled event exactly, without storing every event."""
 _AGE_HINT = "Aggregate a timestamp, then subtract it from query_time() in a derived feature."
 _PERIOD_HINT = (
     "For recent events, use over(days(7)). For the current calendar period, group by it, as in "
@@ -82,12 +79,12 @@ def _infer_value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) ->
         return "int"
     if columns := aggregation.event_columns:
         return f"record<{','.join(_event_column_dtype(column, schema) for column in columns)}>"
-    kind, dtype = aggregation.kind, infer_dtype(aggregation.of, schema)
-    _check_input(aggregation, dtype, allow_time=kind == "corr")
+    kind, dtype = KINDS[aggregation.kind], infer_dtype(aggregation.of, schema)
+    _check_input(aggregation, dtype, kind.accepts)
     if aggregation.against is None:
         return dtype
     other_dtype = infer_dtype(aggregation.against, schema)
-    _check_input(aggregation, other_dtype, allow_time=kind in ("corr", "slope"))
+    _check_input(aggregation, other_dtype, kind.accepts_second)
     return f"pair<{dtype},{other_dtype}>"
 
 
@@ -101,11 +98,13 @@ def _event_column_dtype(column: Expr, schema: Mapping[str, DType]) -> DType:
     return dtype
 
 
-def _check_input(aggregation: Aggregation, dtype: DType, *, allow_time: bool) -> None:
+def _check_input(
+    aggregation: Aggregation, dtype: DType, accepted_types: tuple[DType, ...] | None
+) -> None:
     if "<" in dtype:
         _check_lists(aggregation, dtype)
-    kind, accepted_types = aggregation.kind, KINDS[aggregation.kind].accepts
-    if accepted_types is None or dtype in accepted_types or (allow_time and dtype == "time"):
+    kind = aggregation.kind
+    if accepted_types is None or dtype in accepted_types:
         return
     if kind in ("median", "quantile", "approx_quantiles") and dtype == "time":
         raise DefinitionError(
@@ -125,7 +124,7 @@ def _check_input(aggregation: Aggregation, dtype: DType, *, allow_time: bool) ->
 
 def _check_lists(aggregation: Aggregation, dtype: DType) -> None:
     kind = aggregation.kind
-    if not is_list(dtype) or kind not in LIST_AGGREGATIONS:
+    if not is_list(dtype) or not KINDS[kind].accepts_lists:
         raise DefinitionError(
             f"{kind} does not support type {dtype}",
             "Aggregate scalar values. Lists of scalars support only first, last and count.",
@@ -145,11 +144,10 @@ def output_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType
 
 
 def _ungrouped_dtype(aggregation: Aggregation, input_dtype: DType) -> DType:
-    if aggregation.kind == "sum" and input_dtype == "bool":
-        return "int"
     if aggregation.position is not None:
         input_dtype = field_dtypes(input_dtype)[aggregation.position]
-    dtype = KINDS[aggregation.kind].result or input_dtype
+    result = KINDS[aggregation.kind].result or input_dtype
+    dtype = result if isinstance(result, str) else result(input_dtype)
     return dtype if aggregation.k is None else f"list<{dtype}>"
 
 
@@ -157,10 +155,11 @@ def check_reversible(view: str, aggregations: Mapping[str, Aggregation], ttl: in
     """Raises DefinitionError if an aggregation does not support retracting events."""
     for name, aggregation in aggregations.items():
         prefix = f"{view}:{public_name(name)}: the source can retract rows (before_image=), but"
-        if aggregation.kind not in REVERSIBLE_AGGREGATIONS:
+        if not KINDS[aggregation.kind].is_reversible:
+            kinds = (name for name, kind in KINDS.items() if kind.is_reversible)
             raise DefinitionError(
                 f"{prefix} {aggregation.kind} cannot be reversed",
-                f"Use one of {', '.join(REVERSIBLE_AGGREGATIONS)}.",
+                f"Use one of {', '.join(kinds)}.",
             )
         if aggregation.group is not None:
             raise DefinitionError(

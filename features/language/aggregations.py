@@ -32,7 +32,6 @@ from tondo.features.values.checks import (
 from tondo.features.values.frozen import structural_key
 from tondo.features.values.windows import resolve_hop, window_start
 
-COUNT_AGGREGATIONS = frozenset({"count", "distinct", "approx_distinct"})
 MAX_GROUPS = 1_000
 MAX_WINDOW_EVENTS = 1_000
 MAX_DISTINCT_VALUES = 10_000

@@ -12,7 +12,7 @@ from datetime import timedelta
 from typing import Any, Never
 
 from tondo.features.errors import DefinitionError
-from tondo.features.language.aggregate_functions import validate_k
+from tondo.features.language.aggregation_arguments import validate_k
 from tondo.features.language.aggregations import Aggregation, EventCount
 from tondo.features.language.expressions import Col, Expr, Operand, col, to_expr
 from tondo.features.language.functions.registry import explain_arguments

@@ -8,14 +8,14 @@ import pyarrow as pa
 
 from tondo.features.algebra.compiled import CompiledAggregation
 from tondo.features.algebra.view import ViewAlgebra
-from tondo.features.batch.tile_updates import TileUpdates, tile_updates
+from tondo.features.batch.tile_updates import NO_TILES, TileUpdates, tile_updates
 from tondo.features.definitions.serial import to_canonical_json, to_data
 
 _SAME_PARTIALS = {"mean": "sum", "stddev": "variance"}
 
 
 class SharedTiles:
-    """Computes the same result as ``tile_updates``, in which related aggregations share a list.
+    """Like ``tile_updates``, but related aggregations share their tiles.
 
     A sum and a mean of the same values have the same tiles, and so do windows with the same hop.
     """
@@ -35,7 +35,7 @@ class SharedTiles:
         return replace(
             updates,
             by_slot=[
-                updates.by_slot[self._indexes[index]] if owner == index else []
+                updates.by_slot[self._indexes[index]] if owner == index else NO_TILES
                 for index, owner in enumerate(self._owners)
             ],
             waiting=[

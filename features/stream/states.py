@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from tondo.features.algebra.compiled import Slots
-from tondo.features.algebra.state import EntityState, TileFeed
+from tondo.features.algebra.state import EntityState
 from tondo.features.batch.tile_updates import TileUpdates
 from tondo.features.online.store import Cell
 from tondo.features.stream.checkpoint import Checkpoint
@@ -51,12 +51,12 @@ class StateCache:
         kept.update(row.key for row in updates.waiting if row.key in dumps)
         self._decode({key: dumps[key] for key in kept})
         self._previous_keys = keys
-        feed = TileFeed(updates.by_slot, updates.newest)
-        for key in updates.keys:
+        for key, changes in zip(updates.keys, updates.dumps, strict=True):
             if key in cached:
-                feed.merge_next(cached[key])
+                cached[key].merge(changes)
             else:
-                feed.merge_next(state := _load(slots, dumps[key]))
+                state = _load(slots, dumps[key])
+                state.merge(changes)
                 self._serialized[key] = _serialize(state)
         for row in updates.waiting:
             cached[row.key].add(row)

@@ -9,13 +9,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.support.features.oracle import register_and_rank
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.hyperloglog import (
     RANK_COUNT,
     REGISTER_COUNT,
     HyperLogLog,
-    estimate_cardinalities,
-    register_and_rank,
+    estimate,
 )
 from tondo.features.algebra.interface import Partial
 from tondo.features.errors import DamagedData
@@ -77,10 +77,8 @@ def test_many_values_are_counted_within_the_error(size: int) -> None:
 
 def test_the_estimate_grows_with_every_register() -> None:
     """From nothing to all registers full, and a value there is always above none."""
-    counts = np.zeros((REGISTER_COUNT + 1, RANK_COUNT), dtype=np.int64)
-    taken = np.arange(REGISTER_COUNT + 1)
-    counts[:, 1], counts[:, 0] = taken, REGISTER_COUNT - taken
-    found = estimate_cardinalities(counts)
+    rest = [0] * (RANK_COUNT - 2)
+    found = [estimate([REGISTER_COUNT - n, n, *rest]) for n in range(REGISTER_COUNT + 1)]
     assert (found[0], found[1]) == (0, 1)
     assert (np.diff(found) >= 0).all()
 

@@ -18,9 +18,9 @@ from tondo.features.algebra.compiled import compile_aggregation, to_input_values
 from tondo.features.algebra.exact import rounded_ratio
 from tondo.features.algebra.pairs import pack_columns, pack_pair
 from tondo.features.batch import product_sums
-from tondo.features.batch.aggregators import aggregate_values
 from tondo.features.batch.big_integers import BigIntegers, round_quotient
 from tondo.features.batch.queries import Intervals
+from tondo.features.language.aggregation_kinds import KINDS
 
 X, N, MS = f.col("x"), f.col("n"), f.milliseconds(1)
 EXTREMES = [math.nan, math.inf, -math.inf, 1.7976931348623157e308, -1e300, 5e-324, -3e-310]
@@ -58,7 +58,9 @@ def test_kernels_accept_intervals_in_any_order(
         )
         values.in_order = functools.partial(lambda each: each, values)
         row_values = to_input_values(inputs, slot.dtype)
-        for query, actual in enumerate(aggregate_values(slot, values).values.to_pylist()):
+        for query, actual in enumerate(
+            KINDS[slot.spec.kind].kernel(slot, values).values.to_pylist()
+        ):
             partial = slot.inner.empty()
             for event in np.flatnonzero((first <= query) & (query < end)):
                 partial = slot.inner.add(partial, row_values[event], (int(times[event]), 0, None))

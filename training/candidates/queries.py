@@ -7,12 +7,12 @@ from dataclasses import replace
 
 import numpy as np
 
+from tondo.features.aggregations.count import count
 from tondo.features.batch.timeline import format_time
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
-from tondo.features.language.aggregate_functions import count
 from tondo.features.values.frozen import FrozenMap
 from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import split_rows

@@ -6,7 +6,8 @@ from collections.abc import Iterable, Mapping
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.views import Feature
-from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
+from tondo.features.language.aggregation_kinds import KINDS
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import map_leaves
 from tondo.features.language.expressions import Call, Col, Expr, Lit, Ref
 from tondo.features.language.types import infer_dtype
@@ -64,9 +65,8 @@ class OutputDefinitions:
     def has_counts(self, expr: Expr) -> bool:
         """Whether a map holds counts, so that a missing key means zero."""
         feature = self._resolve(expr)
-        return isinstance(feature, Aggregation) and feature.kind in (
-            *COUNT_AGGREGATIONS,
-            "histogram",
+        return isinstance(feature, Aggregation) and (
+            KINDS[feature.kind].is_count or feature.kind == "histogram"
         )
 
     def max_length(self, expr: Expr) -> int:

@@ -1,4 +1,4 @@
-"""Assembles encoded partials into tail cells, in the layout that ``algebra.cells`` defines."""
+"""Assembles encoded partials into tail cells, and into the tiles that streams merge."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.algebra.cells import FORMAT, NEVER, header_prefix, header_size, pack_hops
-from tondo.features.algebra.compiled import AggregationInput, Slots
+from tondo.features.algebra.compiled import AggregationInput, CompiledAggregation, Slots
 from tondo.features.algebra.storage import Group
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.cells.encoding import (
@@ -28,6 +28,7 @@ from tondo.features.batch.cells.partials import encode_partials
 from tondo.features.batch.cells.suffixes import Suffixes
 from tondo.features.batch.cells.window_candidates import window_candidates
 from tondo.features.batch.order import Ints, Mask, run_starts
+from tondo.features.definitions.sources import Source
 from tondo.features.language.python_calls import calls_python
 from tondo.features.user_code.sharing import shared_calls
 from tondo.features.values.windows import floor_to_hop
@@ -80,6 +81,28 @@ def pack_cells(algebra: ViewAlgebra, events: SortedEvents, cut: int) -> list[byt
         header.append(encode_fixed(offsets, "<u4"))
         offsets += byte_lengths(block)
     return list(concatenate(*header, *blocks).to_numpy(zero_copy_only=False))
+
+
+def encode_tiles(
+    slot: CompiledAggregation, source: Source, events: SortedEvents, start: int = NEVER
+) -> Encoded:
+    """Returns each entity's tiles from ``start`` (µs) on, as ``EntityState.dump`` writes them."""
+    events = events.since(start)
+    inputs = slot.take(events.columns, len(events.times))
+    rows = np.flatnonzero(_creates_tile(inputs))
+    if not len(rows):
+        return encode_integers(np.zeros(events.entity_count, np.int64))
+    hops = floor_to_hop(events.times[rows], slot.hop) if slot.hop else np.zeros_like(rows)
+    hop_starts = run_starts(events.entities[rows], hops)
+    ranges = Suffixes(rows[hop_starts], rows[np.append(hop_starts[1:], len(rows)) - 1] + 1)
+    encode = encode_newest_events if slot.spec.event_count else encode_partials
+    tiles = concatenate(
+        encode_integers(hops[hop_starts]),
+        b"" if slot.hop else _encode_newest_times(inputs, events.times, ranges),
+        encode(slot, source, events.columns, inputs, ranges),
+    )
+    counts = np.bincount(events.entities[ranges.starts], minlength=events.entity_count)
+    return concatenate(encode_integers(counts), concatenate_runs(tiles, counts))
 
 
 def _group_start(group: Group, cut: int) -> int:
@@ -168,7 +191,7 @@ def _pack_hops(hops: Ints, partials: Encoded, entities: Ints, hop_counts: Ints) 
 
 
 def _encode_newest_times(inputs: AggregationInput, times: Ints, suffixes: Suffixes) -> Encoded:
-    """The column-wise ``newest_event_time``, which ignores grouped nulls."""
+    """Returns the time of each suffix's newest event, as ``Slot.advances_time`` counts them."""
     mask = _has_value(inputs) if inputs.placed is None else inputs.placed
     suffixes = suffixes.filter(mask)
     last_rows = np.where(suffixes.sizes, suffixes.ends, 0)

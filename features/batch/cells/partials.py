@@ -16,9 +16,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.algebra.bytes import BinaryWriter, encode_integer
-from tondo.features.algebra.collections import Distinct, ValueHistogram
+from tondo.features.algebra.collections import Distinct, Quantiles, ValueHistogram
 from tondo.features.algebra.compiled import AggregationInput, CompiledAggregation, to_input_values
 from tondo.features.algebra.decay import Decayed
+from tondo.features.algebra.hyperloglog import REGISTER_COUNT, HyperLogLog, to_sketch
 from tondo.features.algebra.kinds import Count, FirstLast, FloatSum, IntSum, MinMax, Variance
 from tondo.features.algebra.lists import to_sortable_array
 from tondo.features.algebra.moments import Moments, ProductSums
@@ -32,6 +33,7 @@ from tondo.features.algebra.ranking import (
 from tondo.features.algebra.view import event_sort_keys, to_micros_array
 from tondo.features.batch.cells.encoding import (
     Encoded,
+    byte_lengths,
     choose,
     concatenate,
     encode_big_integers,
@@ -42,9 +44,10 @@ from tondo.features.batch.cells.encoding import (
 from tondo.features.batch.cells.suffixes import KeyRuns, Suffixes, encode_entries
 from tondo.features.batch.decay import eras_and_weights
 from tondo.features.batch.digits import Floats, scale_floats, scale_integers, square_exactly
+from tondo.features.batch.distinct import registers_and_ranks
 from tondo.features.batch.order import Ints, Mask, run_starts, sort_tied_runs
 from tondo.features.batch.product_sums import Inputs, scaled_products
-from tondo.features.batch.rounding import round_numbers
+from tondo.features.batch.rounding import bucket_indexes, round_numbers
 from tondo.features.definitions.sources import Source
 from tondo.features.language.aggregations import (
     MAX_DISTINCT_VALUES,
@@ -329,6 +332,37 @@ def _encode_rounded(numbers: Floats, suffixes: Suffixes) -> Encoded:
     )
 
 
+def _encode_buckets(events: _Selection, suffixes: Suffixes) -> Encoded:
+    buckets = bucket_indexes(np.asarray(events.values()).astype(np.float64))
+    runs = KeyRuns(suffixes, buckets - buckets.min(initial=0))
+    keys = encode_integers(buckets[runs.last_rows])
+
+    def encode(owners: Ints, indexes: Ints) -> Encoded:
+        run_ids, ranges = runs.find(owners, indexes)
+        return concatenate(keys.take(run_ids), encode_integers(ranges.sizes))
+
+    return concatenate(encode_integers(runs.sizes), encode_entries(runs.sizes, encode))
+
+
+def _encode_sketch(events: _Selection, suffixes: Suffixes) -> Encoded:
+    registers, ranks = registers_and_ranks(events.values())
+    runs = KeyRuns(suffixes, registers)
+    pairs = (registers | ranks << 16)[runs.order]  # as three little-endian bytes
+    # Later runs get lower offsets, so that a backward running maximum restarts at each one.
+    offsets = -runs.ids << 24
+    highest = np.maximum.accumulate((pairs + offsets)[::-1])[::-1] - offsets
+
+    def encode(owners: Ints, indexes: Ints) -> Encoded:
+        words = highest[runs.find(owners, indexes)[1].starts].astype("<u4").view("u1")
+        return encode_fixed(words.reshape(-1, 4)[:, :3].copy().view("V3").ravel(), "V3")
+
+    sketches = encode_entries(runs.sizes, encode)
+    if (is_long := byte_lengths(sketches) > REGISTER_COUNT).any():
+        dense = pa.array(map(to_sketch, sketches.filter(is_long).to_pylist()), pa.large_binary())
+        sketches = pc.replace_with_mask(sketches, pa.array(is_long), dense)
+    return concatenate(encode_integers(byte_lengths(sketches)), sketches)
+
+
 def _to_keys(numbers: Floats) -> pa.Array:
     return pa.array(numbers, mask=np.isnan(numbers))
 
@@ -375,6 +409,8 @@ _ENCODERS: Mapping[type, _Encoder] = {
     Decayed: _encode_decayed,
     Mode: partial(_encode_value_counts, limit=MAX_DISTINCT_VALUES),
     Quantile: _encode_quantile,
+    Quantiles: _encode_buckets,
+    HyperLogLog: _encode_sketch,
     MinMax: _encode_min_max,
     FirstLast: _encode_first_last,
     Distinct: partial(_encode_value_counts, limit=MAX_DISTINCT_VALUES),

@@ -54,15 +54,16 @@ class KeyRuns:
 
     Attributes:
         order: The events, sorted by run.
+        ids: The run of each of those, counting from 0.
         last_rows: The last event of each run.
         sizes: The number of entries in each suffix.
     """
 
     def __init__(self, suffixes: Suffixes, key_ranks: Ints) -> None:
         size = len(key_ranks)
-        self.order, run_ids = argsort_by_pair(suffixes.segment_ids(size), key_ranks)
-        self._suffixes, self._positions = suffixes, run_ids * size + self.order
-        self._ends = np.cumsum(np.bincount(run_ids))
+        self.order, self.ids = argsort_by_pair(suffixes.segment_ids(size), key_ranks)
+        self._suffixes, self._positions = suffixes, self.ids * size + self.order
+        self._ends = np.cumsum(np.bincount(self.ids))
         self.last_rows = self.order[self._ends - 1]
         # A suffix has an entry for each run whose last event it contains.
         self._by_last_row = np.argsort(self.last_rows)

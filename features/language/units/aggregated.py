@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from tondo.features.durations import DAY
 from tondo.features.language.aggregation_kinds import KINDS
-from tondo.features.language.aggregations import COUNT_AGGREGATIONS
 from tondo.features.language.units.quantities import (
     COUNT,
     PENDING,
@@ -17,13 +16,12 @@ from tondo.features.language.units.quantities import (
     raise_to_power,
 )
 
-_WITHOUT_UNIT = COUNT_AGGREGATIONS | {"corr", "skew", "kurtosis"}
 _DAYS = Quantity(Kind.LENGTH, DAY)
 
 
 def aggregated_quantity(kind: str, inputs: Sequence[Quantity]) -> Quantity:
     """Returns what an aggregation measures, given what its inputs measure."""
-    if kind in _WITHOUT_UNIT:
+    if KINDS[kind].is_count or KINDS[kind].has_no_unit:
         return COUNT
     if kind == "variance":
         return raise_to_power(inputs[0], 2)

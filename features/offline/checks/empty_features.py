@@ -14,7 +14,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY
 from tondo.features.findings import Finding
-from tondo.features.language.aggregations import COUNT_AGGREGATIONS
+from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.values.windows import resolve_hop, window_start
@@ -34,7 +34,7 @@ def empty_feature_remarks(plan: ServicePlan, result_path: Path) -> list[Finding]
         f"{view.role}__{name}"
         for view in plan.views
         for name, aggregation in view.aggregations.items()
-        if aggregation.kind in COUNT_AGGREGATIONS
+        if KINDS[aggregation.kind].is_count
     }
     empty_columns, has_rows = {output.column: output.ref for output in plan.outputs}, False
     for batch in read_result_batches(result_path, list(empty_columns)):

@@ -15,13 +15,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from tondo.features.aggregations.first import first
+from tondo.features.aggregations.last import last
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import MILLISECOND
 from tondo.features.errors import BadInput
-from tondo.features.language.aggregate_functions import first, last
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Expr, col
 from tondo.features.offline.join import Join

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping, Sequence
 from fractions import Fraction
+from hashlib import blake2b
 from typing import Any
 
 from tests.support.features import oracle_statistics as statistics
@@ -16,12 +17,12 @@ from tests.support.features.oracle_functions import compile_row
 from tests.support.features.oracle_previous import compile_event, link_events
 from tests.support.features.oracle_requests import IS_REQUEST, with_request
 from tests.support.features.oracle_windows import in_time_window, newest_events
-from tondo.features.algebra.hyperloglog import register_and_rank
+from tondo.features.algebra.bytes import BinaryWriter
 from tondo.features.definitions.plan import RequestPlan, ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import joined_views
 from tondo.features.errors import ValueStateError
-from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import feature_references
 
 Row = Mapping[str, Any]
@@ -251,7 +252,7 @@ def _value(plan: ViewPlan, spec: Aggregation, taken: list[tuple[Row, Any]], q: i
         for group, of_group in groups.items()
     }
     kept = {group: value for group, value in sorted(values.items()) if value is not None}
-    return kept if kept or spec.kind in COUNT_AGGREGATIONS else None
+    return kept if kept or spec.kind in ("count", "distinct", "approx_distinct") else None
 
 
 def _finish(plan: ViewPlan, spec: Aggregation, taken: list[tuple[Row, Any]], q: int) -> Any:
@@ -457,3 +458,11 @@ def derived_state(read: Sequence[str]) -> str:
         if state in read:
             return state
     return "empty"
+
+
+def register_and_rank(value: Any) -> tuple[int, int]:
+    """The first 12 bits of a value's hash, and one more than the zeros that follow them."""
+    out = BinaryWriter()
+    out.value(value if value == value else None)
+    bits = f"{int(blake2b(out.done(), digest_size=8).hexdigest(), 16):064b}"
+    return int(bits[:12], 2), (bits[12:] + "1").index("1") + 1

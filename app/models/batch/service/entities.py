@@ -20,6 +20,7 @@ from tondo.app.models.batch.policy import Period
 from tondo.app.models.batch.service.models import BatchVersion, versions_of
 from tondo.app.operations.project_lookup import family_project
 from tondo.app.projects.apply import check_source_readable
+from tondo.features.aggregations.count import count
 from tondo.features.algebra.cells import NEVER
 from tondo.features.batch.timeline import format_time
 from tondo.features.definitions import periods
@@ -34,7 +35,6 @@ from tondo.features.durations import DAY, Duration
 from tondo.features.findings import Finding
 from tondo.features.labels.coverage import measure_coverage
 from tondo.features.labels.regular_rows import regular_rows
-from tondo.features.language.aggregate_functions import count
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.freshness import newest_row
 from tondo.features.offline.joining.spine import EVENT_TIME

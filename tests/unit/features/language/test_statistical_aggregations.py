@@ -122,7 +122,7 @@ def test_values_above_a_limit_are_errors(excess: int) -> None:
         assert compute(feature.fill_null(7), n=range(limit + excess)) == (None if excess else 0)
         causes = view_error_causes(ViewPlan.from_view("v", view_of(feature), ("k",), ("a",)))
         assert f"more than {limit:,}" in str(causes["v:a"])
-    state = Mode().result(Mode().count_entries(range(10_000 + excess)))[1]
+    state = Mode().result(Mode().merge({}, dict.fromkeys(range(10_000 + excess), 1)))[1]
     assert state == ("error" if excess else "value")
 
 
