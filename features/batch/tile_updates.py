@@ -6,7 +6,7 @@ are canonical, so the result is byte-identical to adding events one by one.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -30,7 +30,7 @@ from tondo.features.batch.cells.layout import SortedEvents, encode_tiles
 from tondo.features.batch.order import argsort_by_code_and_time, run_starts
 from tondo.features.batch.queries import Ints, Mask
 from tondo.features.user_code.sharing import shared_calls
-from tondo.features.values.keys import key_bytes
+from tondo.features.values.keys import column_keys
 
 NO_TILES = encode_integer(0)
 
@@ -42,18 +42,18 @@ class TileUpdates:
     Attributes:
         newest: Each entity's latest available_at (µs).
         by_slot: For each aggregation, each entity's encoded tiles.
-        waiting: The future events, whose time is after their available_at. The others exclude them.
+        single_events: Those to add one by one, such as future events. The other fields lack them.
     """
 
     keys: list[bytes]
     newest: Ints
-    by_slot: list[Encoded | bytes]
-    waiting: list[EventRow]
+    by_slot: Sequence[Encoded | bytes]
+    single_events: list[EventRow]
 
     @property
     def affected_keys(self) -> set[bytes]:
         """The keys of the entities affected by these updates."""
-        return {*self.keys, *(row.key for row in self.waiting)}
+        return {*self.keys, *(row.key for row in self.single_events)}
 
     @cached_property
     def dumps(self) -> list[bytes]:
@@ -65,7 +65,7 @@ class TileUpdates:
         """Applies the updates. ``states`` must contain all ``affected_keys``."""
         for key, dump in zip(self.keys, self.dumps, strict=True):
             states[key].merge(dump)
-        for row in self.waiting:
+        for row in self.single_events:
             states[row.key].add(row)
 
 
@@ -114,6 +114,6 @@ def group_by_entity(
     starts = run_starts(codes[rows])
     first_rows = pa.array(rows[starts])
     key_values = [to_plain_list(column.take(first_rows), "") for column in columns]
-    keys = [key_bytes(key) or b"" for key in zip(*key_values, strict=True)]
+    keys = column_keys(key_values)
     sizes = np.diff(starts, append=len(rows))
     return rows, np.repeat(np.arange(len(starts)), sizes), keys

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.compiled import CompiledAggregation
@@ -12,6 +13,8 @@ from tondo.features.batch.tile_updates import NO_TILES, TileUpdates, tile_update
 from tondo.features.definitions.serial import to_canonical_json, to_data
 
 _SAME_PARTIALS = {"mean": "sum", "stddev": "variance"}
+_MIN_VECTORIZED_EVENTS = 256
+"""Fewer events are added faster one by one than by the encoders' many calls of Arrow."""
 
 
 class SharedTiles:
@@ -31,16 +34,20 @@ class SharedTiles:
 
     def updates(self, events: pa.Table) -> TileUpdates:
         """Computes the tile updates for well-formed events."""
-        updates = tile_updates(self._algebra, events)
+        if len(events) < _MIN_VECTORIZED_EVENTS:
+            rows, no_tiles = [*self._algebra.rows(events)], [NO_TILES] * len(self._indexes)
+            updates = TileUpdates([], np.zeros(0, np.int64), no_tiles, rows)
+        else:
+            updates = tile_updates(self._algebra, events)
         return replace(
             updates,
             by_slot=[
                 updates.by_slot[self._indexes[index]] if owner == index else NO_TILES
                 for index, owner in enumerate(self._owners)
             ],
-            waiting=[
+            single_events=[
                 replace(row, values=tuple(row.values[index] for index in self._indexes))
-                for row in updates.waiting
+                for row in updates.single_events
             ],
         )
 

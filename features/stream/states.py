@@ -48,7 +48,7 @@ class StateCache:
         keys, slots, cached = updates.affected_keys, self._slots, self._states_by_key
         dumps, limit = self._uncached_dumps(keys), _LARGE_SLOT_BYTES * len(slots)
         kept = {key for key in dumps.keys() & self._previous_keys if len(dumps[key] or b"") > limit}
-        kept.update(row.key for row in updates.waiting if row.key in dumps)
+        kept.update(row.key for row in updates.single_events if row.key in dumps)
         self._decode({key: dumps[key] for key in kept})
         self._previous_keys = keys
         for key, changes in zip(updates.keys, updates.dumps, strict=True):
@@ -58,7 +58,7 @@ class StateCache:
                 state = _load(slots, dumps[key])
                 state.merge(changes)
                 self._serialized[key] = _serialize(state)
-        for row in updates.waiting:
+        for row in updates.single_events:
             cached[row.key].add(row)
         self.touched |= keys
 

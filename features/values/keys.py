@@ -26,6 +26,14 @@ def key_bytes(values: Sequence[Any]) -> bytes | None:
     return key
 
 
+def column_keys(columns: list[list[Any]]) -> list[bytes]:
+    """Encodes each row's key, given one or more columns without nulls."""
+    keys = [_encode_part(value) for value in columns[0]]
+    for column in columns[1:]:
+        keys = [key + _encode_part(column[row]) for row, key in enumerate(keys)]
+    return keys
+
+
 def decode_key(key: bytes) -> list[str | int]:
     """Returns the parts that ``key_bytes`` encoded."""
     parts: list[str | int] = []

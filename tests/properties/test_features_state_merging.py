@@ -9,9 +9,14 @@ from tests.support.features.merged_views import ALL_KINDS, RETRACTABLE, random_e
 from tondo.features.algebra.state import EntityState
 from tondo.features.batch.view_test import events_table
 from tondo.features.errors import DamagedData
-from tondo.features.stream import states
+from tondo.features.stream import shared_tiles, states
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.shared_tiles import SharedTiles
+
+
+@pytest.fixture(autouse=True)
+def vectorize_larger_blocks(monkeypatch):
+    monkeypatch.setattr(shared_tiles, "_MIN_VECTORIZED_EVENTS", 3)
 
 
 @pytest.mark.sampled
@@ -46,7 +51,7 @@ def test_only_entities_of_consecutive_blocks_are_cached(tmp_path, monkeypatch):
     with Checkpoint(tmp_path) as checkpoint:
         cache, sizes = states.StateCache(ALL_KINDS.slots, checkpoint, "space"), []
         for name in "pqpp":
-            cache.apply(tiles.updates(events_table(ALL_KINDS.source, [event | {"a": name}])))
+            cache.apply(tiles.updates(events_table(ALL_KINDS.source, [event | {"a": name}] * 3)))
             sizes.append(len(cache.load(())))
     assert sizes == [0, 0, 0, 1]
 

@@ -180,7 +180,8 @@ def test_stream_and_materialization_match_oracle(source, script, files, delays):
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("seed", [1, 2, 4, 7, 8, 9, 12])
-def test_all_writers_produce_the_same_bytes(seed):
+def test_all_writers_produce_the_same_bytes(seed, monkeypatch):
+    monkeypatch.setattr("tondo.features.stream.shared_tiles._MIN_VECTORIZED_EVENTS", 1)
     if seed < 8:
         view = sampled_view(seed)
     elif seed < 12:

@@ -157,6 +157,5 @@ def write_to_head(environment: Any, rows: list[tuple[bytes, bytes]], head: Head)
     with environment.begin(write=True) as txn:
         if txn.stat()["entries"] and head.offset < read_position(txn).offset:
             return
-        for key, cell in rows:
-            txn.put(key, cell)
+        txn.cursor().putmulti(rows)
         txn.put(_POSITION_KEY, seal_cell(_POSITION_KEY, packed_position))
