@@ -22,7 +22,5 @@ KIND = AggregationKind(
     is_count=True,
     is_large=True,
     algebra=lambda spec, dtype: engines.HyperLogLog(),
-    kernel=lambda slot, values: engines.approx_distinct(
-        values.intervals, values.column, values.entities
-    ),
+    kernel=lambda slot, values: engines.approx_distinct(values.intervals, values.column),
 )

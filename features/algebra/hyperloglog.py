@@ -37,6 +37,10 @@ RANK_COUNT: Final = _RANK_BITS + 2
 """The number of possible register values, from 0 (empty) to 53."""
 PAIR_BYTES: Final = 3
 """A register's number takes two bytes, and its rank one."""
+RANK_SHIFT: Final = 6
+PAIR_SHIFT: Final = RANK_SHIFT + 12
+"""The bits that a rank takes in a packed number, and those of a register with its rank."""
+_RANK_MASK: Final = (1 << RANK_SHIFT) - 1
 _ALPHA: Final = 0.7213475204444817  # 1 / (2 ln 2)
 _EMPTY_HASH: Final = blake2b(digest_size=8)
 
@@ -120,25 +124,34 @@ def estimate(counts: list[int], top: i64 = _RANK_BITS) -> int:
 def estimate_in_turn(entries: bytes, exits: bytes, size: i64) -> bytes:
     """Returns an estimate for each of ``size`` queries. All numbers are little-endian int64.
 
-    ``entries`` and ``exits`` are the sorted changes, each as query · RANK_COUNT + rank. From that
-    query on, one register more, or fewer, has at least that rank.
+    ``entries`` and ``exits`` are sorted. They have a number for each event, whose bits are a query,
+    a register and a rank. The event counts from its entry's query until before its exit's.
     """
     counts, out, value = [REGISTER_COUNT] + [0] * (RANK_COUNT - 1), BytesWriter(), 0
+    registers, events_by_pair = [0] * REGISTER_COUNT, [0] * (1 << PAIR_SHIFT)
     i: i64 = 0
     j: i64 = 0
     top: i64 = 0
     for query in range(size):
-        start, changes = query * RANK_COUNT, i + j
-        while i < len(entries) and (rank := read_i64_le(entries, i) - start) < RANK_COUNT:
-            counts[rank - 1] -= 1
-            counts[rank] += 1
-            top = max(top, rank)
+        start, has_changed = query << PAIR_SHIFT, False
+        while i < len(entries) and (pair := read_i64_le(entries, i) - start) < 1 << PAIR_SHIFT:
+            events_by_pair[pair] += 1
+            rank, old_rank = pair & _RANK_MASK, i64(registers[pair >> RANK_SHIFT])
+            if rank > old_rank:
+                counts[old_rank] -= 1
+                counts[rank] += 1
+                registers[pair >> RANK_SHIFT], top, has_changed = rank, max(top, rank), True
             i += 8
-        while j < len(exits) and (rank := read_i64_le(exits, j) - start) < RANK_COUNT:
-            counts[rank - 1] += 1
-            counts[rank] -= 1
+        while j < len(exits) and (pair := read_i64_le(exits, j) - start) < 1 << PAIR_SHIFT:
+            events_by_pair[pair] -= 1
+            if not events_by_pair[pair] and pair & _RANK_MASK == registers[pair >> RANK_SHIFT]:
+                counts[pair & _RANK_MASK] -= 1
+                while pair & _RANK_MASK and not events_by_pair[pair]:
+                    pair -= 1
+                counts[pair & _RANK_MASK] += 1
+                registers[pair >> RANK_SHIFT], has_changed = pair & _RANK_MASK, True
             j += 8
-        if i + j != changes:
+        if has_changed:
             while top and not counts[top]:
                 top -= 1
             value = estimate(counts, top)

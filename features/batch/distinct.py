@@ -2,6 +2,7 @@
 
 If several events with the same value cover a query, only the last of them may count there. Each
 interval is therefore cut off where a later one with the same value begins, and the rest is summed.
+An approximate count follows one sketch through the queries, as events enter and leave it.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import pyarrow.compute as pc
 
 from tondo.features.algebra.collections import format_map_key
 from tondo.features.algebra.compiled import to_plain_list
-from tondo.features.algebra.hyperloglog import RANK_COUNT, estimate_in_turn, hash_values
+from tondo.features.algebra.hyperloglog import PAIR_SHIFT, RANK_SHIFT, estimate_in_turn, hash_values
 from tondo.features.batch import covering
 from tondo.features.batch.order import argsort_by_pair
 from tondo.features.batch.queries import Intervals, Ints
@@ -24,7 +25,10 @@ _PAIR = np.dtype([("register", "<u2"), ("rank", "u1")])
 
 def distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> AggregateResult:
     """Counts distinct values per query. A count above 10,000 is an error."""
-    intervals, values, entities = _sort_by_end(intervals, values, entities)
+    if not intervals.has_sorted_ends:
+        by_end = np.argsort(intervals.end, kind="stable")
+        intervals, values = intervals.chosen(by_end), values.take(by_end)
+        entities = entities[by_end]
     codes, _ = encode_as_strings(values)
     order, pair_codes = argsort_by_pair(entities, codes)
     counts = covering.count(_remove_overlaps(intervals.chosen(order), pair_codes))
@@ -32,15 +36,6 @@ def distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> Aggregat
     return AggregateResult(
         pa.array(counts, mask=error_mask), error_mask if error_mask.any() else None
     )
-
-
-def _sort_by_end(
-    intervals: Intervals, values: pa.Array, entities: Ints
-) -> tuple[Intervals, pa.Array, Ints]:
-    if intervals.has_sorted_ends:
-        return intervals, values, entities
-    order = np.argsort(intervals.end, kind="stable")
-    return intervals.chosen(order), values.take(order), entities[order]
 
 
 def _remove_overlaps(intervals: Intervals, pair_codes: Ints) -> Intervals:
@@ -57,12 +52,12 @@ def _remove_overlaps(intervals: Intervals, pair_codes: Ints) -> Intervals:
     return Intervals(intervals.first, np.maximum(intervals.first, end), intervals.size)
 
 
-def approx_distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> AggregateResult:
+def approx_distinct(intervals: Intervals, values: pa.Array) -> AggregateResult:
     """Estimates the distinct count per query from HyperLogLog registers."""
-    intervals, values, entities = _sort_by_end(intervals, values, entities)
     registers, ranks = registers_and_ranks(values)
-    order, pair_codes = argsort_by_pair(entities, registers)
-    entries, exits = _find_register_changes(intervals.chosen(order), pair_codes, ranks[order])
+    pairs = registers << RANK_SHIFT | ranks
+    entries = np.sort(intervals.first << PAIR_SHIFT | pairs)
+    exits = np.sort(intervals.end << PAIR_SHIFT | pairs)
     counts = estimate_in_turn(entries.tobytes(), exits.tobytes(), int(intervals.size))
     return AggregateResult(pa.array(np.frombuffer(counts, np.int64)))
 
@@ -73,31 +68,6 @@ def registers_and_ranks(values: pa.Array) -> tuple[Ints, Ints]:
     hashes = hash_values(to_plain_list(encoded.dictionary, conversion_dtype(values)))
     pairs = np.frombuffer(hashes, _PAIR)[np.asarray(encoded.indices)]
     return pairs["register"].astype(np.int64), pairs["rank"].astype(np.int64)
-
-
-def _find_register_changes(
-    intervals: Intervals, pair_codes: Ints, ranks: Ints
-) -> tuple[Ints, Ints]:
-    """Finds the queries at which HyperLogLog registers reach or drop below each rank.
-
-    Positions are encoded as query · RANKS + rank, and sorted. Each rank is half as likely as the
-    previous one, so the total work is twice the number of events.
-    """
-    starts, stops = [np.zeros(0, dtype=np.int64)], [np.zeros(0, dtype=np.int64)]
-    for min_rank in range(1, int(ranks.max(initial=0)) + 1):
-        indices = np.flatnonzero(ranks >= min_rank)
-        intervals, pair_codes, ranks = (
-            intervals.chosen(indices),
-            pair_codes[indices],
-            ranks[indices],
-        )
-        disjoint_intervals = _remove_overlaps(intervals, pair_codes)
-        disjoint_intervals = disjoint_intervals.chosen(
-            disjoint_intervals.first < disjoint_intervals.end
-        )
-        starts.append(disjoint_intervals.first * RANK_COUNT + min_rank)
-        stops.append(disjoint_intervals.end * RANK_COUNT + min_rank)
-    return np.sort(np.concatenate(starts)), np.sort(np.concatenate(stops))
 
 
 def encode_as_strings(values: pa.Array) -> tuple[Ints, pa.Array]:

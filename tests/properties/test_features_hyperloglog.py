@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 
 import numpy as np
+import pyarrow as pa
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -18,6 +19,8 @@ from tondo.features.algebra.hyperloglog import (
     estimate,
 )
 from tondo.features.algebra.interface import Partial
+from tondo.features.batch.distinct import approx_distinct
+from tondo.features.batch.queries import Intervals
 from tondo.features.errors import DamagedData
 
 SKETCH = HyperLogLog()
@@ -73,6 +76,22 @@ def test_many_values_are_counted_within_the_error(size: int) -> None:
     """Within four standard errors of 1.6 %, also where every register is taken."""
     found = SKETCH.finish(of_numbers(range(size)))
     assert abs(found / size - 1) < 4 * 1.04 / math.sqrt(REGISTER_COUNT)
+
+
+@pytest.mark.parametrize(("seed", "different"), [(0, 5), (1, 500), (2, 50_000)])
+def test_a_join_estimates_each_query_like_a_sketch_of_its_events(seed: int, different: int) -> None:
+    """Events enter and leave in any order, so a register also falls back to a lower rank."""
+    rng, queries = np.random.default_rng(seed), 30
+    values = rng.integers(different, size=12_000)
+    first, end = np.sort(rng.integers(queries + 1, size=(2, len(values))), axis=0)
+    registers, ranks = np.array([register_and_rank(value) for value in values.tolist()]).T
+    expected = []
+    for query in range(queries):
+        sketch, covers = np.zeros(REGISTER_COUNT, np.int64), (first <= query) & (query < end)
+        np.maximum.at(sketch, registers[covers], ranks[covers])
+        expected.append(estimate(np.bincount(sketch, minlength=RANK_COUNT).tolist()))
+    found = approx_distinct(Intervals(first, end, queries), pa.array(values))
+    assert found.values.to_pylist() == expected
 
 
 def test_the_estimate_grows_with_every_register() -> None:
