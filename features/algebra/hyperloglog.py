@@ -24,6 +24,7 @@ from librt.strings import (
     write_i64_le,
     write_u16_le,
 )
+from librt.vecs import vec
 from mypy_extensions import i64, u8, u16
 
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter, damaged_partial_error
@@ -72,11 +73,11 @@ class HyperLogLog(Algebra):
         return to_sketch(out.getvalue())
 
     def finish(self, partial: bytes) -> int:
-        counts = [0] * RANK_COUNT
+        counts = vec[i64]([0] * RANK_COUNT)
         step: i64 = 1 if len(partial) == REGISTER_COUNT else PAIR_BYTES
         for index in range(i64(len(partial)) // step):
             counts[partial[index * step + step - 1]] += 1
-        counts[0] += REGISTER_COUNT - len(partial) // int(step)
+        counts[0] += REGISTER_COUNT - i64(len(partial)) // step
         return estimate(counts)
 
     def write(self, partial: bytes, out: BinaryWriter) -> None:
@@ -107,7 +108,7 @@ def to_sketch(pairs: bytes) -> bytes:
     return pairs if len(pairs) < REGISTER_COUNT else _merge_dense(bytes(REGISTER_COUNT), pairs)
 
 
-def estimate(counts: list[int], top: i64 = _RANK_BITS) -> int:
+def estimate(counts: vec[i64], top: i64 = _RANK_BITS) -> int:
     """Estimates the distinct count from the number of registers with each rank.
 
     ``top`` saves time if no register has a higher rank.
@@ -127,8 +128,10 @@ def estimate_in_turn(entries: bytes, exits: bytes, size: i64) -> bytes:
     ``entries`` and ``exits`` are sorted. They have a number for each event, whose bits are a query,
     a register and a rank. The event counts from its entry's query until before its exit's.
     """
-    counts, out, value = [REGISTER_COUNT] + [0] * (RANK_COUNT - 1), BytesWriter(), 0
-    registers, events_by_pair = [0] * REGISTER_COUNT, [0] * (1 << PAIR_SHIFT)
+    counts, out, value = vec[i64]([0] * RANK_COUNT), BytesWriter(), 0
+    counts[0] = REGISTER_COUNT
+    registers = vec[i64]([0] * REGISTER_COUNT)
+    events_by_pair = vec[i64]([0] * (1 << PAIR_SHIFT))
     i: i64 = 0
     j: i64 = 0
     top: i64 = 0
@@ -136,7 +139,7 @@ def estimate_in_turn(entries: bytes, exits: bytes, size: i64) -> bytes:
         start, has_changed = query << PAIR_SHIFT, False
         while i < len(entries) and (pair := read_i64_le(entries, i) - start) < 1 << PAIR_SHIFT:
             events_by_pair[pair] += 1
-            rank, old_rank = pair & _RANK_MASK, i64(registers[pair >> RANK_SHIFT])
+            rank, old_rank = pair & _RANK_MASK, registers[pair >> RANK_SHIFT]
             if rank > old_rank:
                 counts[old_rank] -= 1
                 counts[rank] += 1

@@ -9,6 +9,8 @@ import pyarrow as pa
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from librt.vecs import vec
+from mypy_extensions import i64
 
 from tests.support.features.oracle import register_and_rank
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
@@ -89,7 +91,7 @@ def test_a_join_estimates_each_query_like_a_sketch_of_its_events(seed: int, diff
     for query in range(queries):
         sketch, covers = np.zeros(REGISTER_COUNT, np.int64), (first <= query) & (query < end)
         np.maximum.at(sketch, registers[covers], ranks[covers])
-        expected.append(estimate(np.bincount(sketch, minlength=RANK_COUNT).tolist()))
+        expected.append(estimate(vec[i64](np.bincount(sketch, minlength=RANK_COUNT).tolist())))
     found = approx_distinct(Intervals(first, end, queries), pa.array(values))
     assert found.values.to_pylist() == expected
 
@@ -97,7 +99,7 @@ def test_a_join_estimates_each_query_like_a_sketch_of_its_events(seed: int, diff
 def test_the_estimate_grows_with_every_register() -> None:
     """From nothing to all registers full, and a value there is always above none."""
     rest = [0] * (RANK_COUNT - 2)
-    found = [estimate([REGISTER_COUNT - n, n, *rest]) for n in range(REGISTER_COUNT + 1)]
+    found = [estimate(vec[i64]([REGISTER_COUNT - n, n, *rest])) for n in range(REGISTER_COUNT + 1)]
     assert (found[0], found[1]) == (0, 1)
     assert (np.diff(found) >= 0).all()
 
