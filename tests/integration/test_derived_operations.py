@@ -273,7 +273,7 @@ def test_new_data_derives_the_table_and_then_refreshes_the_view(
         assert "sees the future in column 'total'" in text
         assert "total=" not in text
     shop.apply(**schedules)
-    assert [tick(), tick(), alerts] == [["sales", "selling"], [], []]
+    assert [tick(), tick(), tick(), alerts] == [["sales"], ["selling"], [], []]
     with pytest.raises(TondoError, match="is not derived"):
         shop.apply(Schedule_d="source: lines, new_data: true")
 

@@ -126,7 +126,7 @@ def test_new_label_events_retrain_the_model(shop: LabeledShop, tondo: Tondo) -> 
     backfill = plan_backfill(
         platform, "retrain", (to_epoch_micros(day(0)), to_epoch_micros(day(200)))
     )
-    number = backfill.train(backfill.times[0], lambda *_: None)["version"]
+    number = backfill.run(backfill.times[0], lambda *_: None)["version"]
     assert version(number or 0).lineage.parameters["test_until"] == to_epoch_micros(day(168)) + 1
     with Catalog(platform.home.catalog, platform.clock) as catalog:
         start_due_runs = TrainingScheduler(
