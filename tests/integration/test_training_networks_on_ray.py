@@ -65,7 +65,8 @@ def test_a_killed_worker_changes_no_weight(tmp_path: Path, strategy: str) -> Non
     killed: list[int] = []
 
     def kill_once(progress: Progress) -> None:
-        if progress.done >= 2 and not killed:
+        # A worker can be one checkpoint ahead of those that the controller has collected.
+        if progress.done >= 3 and not killed:
             killed.append(attempts_of(tmp_path / "killed" / job.name)[0][0])
             os.kill(killed[0], signal.SIGKILL)
 
