@@ -1,3 +1,4 @@
+# compiled with mypyc
 """Encodes cells and head positions with checksums to detect corruption."""
 
 from __future__ import annotations

@@ -1,13 +1,14 @@
+# compiled with mypyc
 """Reads and writes checksummed cells and head positions in LMDB."""
 
 from __future__ import annotations
 
 import hashlib
 import operator
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from typing import Any
+from typing import Any, Final
 from zlib import crc32
 
 from tondo.features.online.scanning import hashed_key_error
@@ -21,7 +22,7 @@ from tondo.features.online.sealing import (
 )
 from tondo.features.online.store import Cell, EntityCells, Head, Version
 
-_MAX_KEY_BYTES = 511  # LMDB's limit
+_MAX_KEY_BYTES: Final = 511  # LMDB's limit
 _POSITION_KEY = bytes(_MAX_KEY_BYTES)  # the key of a head's position; no cell has it
 _SCAN_CELLS = 1_000
 
@@ -140,6 +141,11 @@ def to_lmdb_key(key: bytes) -> bytes:
     if 0 < len(key) < _MAX_KEY_BYTES:
         return key
     return (hashlib.sha256(key).digest() * 16)[:_MAX_KEY_BYTES]
+
+
+def to_lmdb_rows(cells: Iterable[Cell]) -> list[tuple[bytes, bytes]]:
+    """Returns the keys and values under which cells are stored."""
+    return [(to_lmdb_key(key), seal_cell(key, cell)) for key, cell in cells]
 
 
 def read_position(txn: Any) -> Head:

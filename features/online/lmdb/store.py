@@ -34,11 +34,12 @@ from tondo.features.online.lmdb.cells import (
     find_cells,
     scan_cells,
     to_lmdb_key,
+    to_lmdb_rows,
     write_to_head,
 )
 from tondo.features.online.loading.tail_layers import TailUpdate
 from tondo.features.online.scanning import ScannableStore
-from tondo.features.online.sealing import damaged_data_error, seal_cell
+from tondo.features.online.sealing import damaged_data_error
 from tondo.features.online.store import (
     Cell,
     EntityCells,
@@ -154,7 +155,7 @@ class LmdbStore(OnlineStore, ScannableStore):
         self, version: Version, partition: int, cells: Iterable[Cell], head: Head
     ) -> None:
         catalog.check_partition(version, partition)
-        rows = [(to_lmdb_key(key), seal_cell(key, cell)) for key, cell in cells]
+        rows = to_lmdb_rows(cells)
         with files.translate_errors(f"the head of view {version.view}"):
             write_to_head(self._head(version, partition), rows, head)
 
