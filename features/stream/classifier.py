@@ -150,27 +150,25 @@ class EventClassifier:
 
     def __call__(self, events: Sequence[Event]) -> EventBlock:
         """Converts a non-empty sequence of events to a block with an outcome for each."""
+        reasons = {
+            row: reason
+            for row, event in enumerate(events)
+            if (
+                reason := self._quarantine_reasons.get(event.offset) or event.row.get(PROBLEM_FIELD)
+            )
+            is not None
+        }
         rows = [event.row for event in events]
-        offsets = [event.offset for event in events]
-        # Few rows have anything but the source's columns, so one pass finds them all.
-        marked = [
-            (number, row)
-            for number, row in enumerate(rows)
-            if row is ERASED_ROW or PROBLEM_FIELD in row or POSITIONS_FIELD in row
-        ]
-        reasons = {n: row[PROBLEM_FIELD] for n, row in marked if row.get(PROBLEM_FIELD) is not None}
-        if quarantined := self._quarantine_reasons:
-            reasons |= {
-                n: why for n, offset in enumerate(offsets) if (why := quarantined.get(offset))
-            }
         columns = {
             name: _convert_column(name, [row.get(name) for row in rows], dtype, reasons)
             for name, dtype in self._columns.items()
         }
         append_times = np.array([event.appended_at for event in events], dtype=np.int64)
         outcomes = self._classify(columns, append_times, reasons)
-        outcomes[[number for number, row in marked if row is ERASED_ROW]] = ERASED
-        outcomes[[number for number, row in marked if POSITIONS_FIELD in row]] = _NO_EVENT
+        outcomes[[row for row, event in enumerate(events) if event.row is ERASED_ROW]] = ERASED
+        outcomes[[row for row, event in enumerate(events) if POSITIONS_FIELD in event.row]] = (
+            _NO_EVENT
+        )
         messages = {row: rows[row][MESSAGE_FIELD] for row in reasons if MESSAGE_FIELD in rows[row]}
         outcomes[[*messages]] = [rows[row].get(OUTCOME_FIELD, MALFORMED) for row in messages]
         is_refused = outcomes == REFUSED
@@ -179,7 +177,7 @@ class EventClassifier:
             available_times, append_times, is_refused
         )
         columns[PARTITION_COLUMN] = pa.repeat(pa.scalar(self._partition, pa.int32()), len(events))
-        columns[OFFSET_COLUMN] = pa.array(offsets, pa.int64())
+        columns[OFFSET_COLUMN] = pa.array([event.offset for event in events], pa.int64())
         last_event = events[-1]
         return EventBlock(
             pa.table(columns),

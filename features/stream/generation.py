@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from operator import itemgetter
 from typing import Any, Protocol
 
 import pyarrow as pa
@@ -209,7 +208,7 @@ class Generation:
 
     def write(self, store: OnlineStore, partition: int, cells: list[Cell], offset: int) -> None:
         """Writes settled cells to the head, and lists their entities for the caches."""
-        pages = self._change_list.append(map(itemgetter(0), cells), offset)
+        pages = self._change_list.append((key for key, _ in cells), offset)
         store.write_head(self.version, partition, [*cells, *pages], self.head(offset))
 
     def mark_saved(self) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import hashlib
 import operator
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final
@@ -143,9 +143,10 @@ def to_lmdb_key(key: bytes) -> bytes:
     return (hashlib.sha256(key).digest() * 16)[:_MAX_KEY_BYTES]
 
 
-def to_lmdb_rows(cells: Iterable[Cell]) -> list[tuple[bytes, bytes]]:
-    """Returns the keys and values under which cells are stored."""
-    return [(to_lmdb_key(key), seal_cell(key, cell)) for key, cell in cells]
+def to_lmdb_row(cell: Cell) -> tuple[bytes, bytes]:
+    """Returns the key and value under which a cell is stored."""
+    key, data = cell
+    return to_lmdb_key(key), seal_cell(key, data)
 
 
 def read_position(txn: Any) -> Head:

@@ -16,8 +16,8 @@ from typing import Any
 import lmdb
 
 from tondo.features.errors import FeatureError, Unavailable
-from tondo.features.online.lmdb.cells import to_lmdb_key
-from tondo.features.online.sealing import damaged_data_error, seal_cell
+from tondo.features.online.lmdb.cells import to_lmdb_row
+from tondo.features.online.sealing import damaged_data_error
 from tondo.features.online.store import Cell, batch_cells
 from tondo.features.system.files import sync_folder
 
@@ -51,8 +51,7 @@ def build_tail(path: Path, cells: Iterable[Cell], merged_layers: Iterable[Any] =
         for environment in merged_layers:
             with environment.begin(buffers=False) as txn:
                 yield from txn.cursor()
-        for key, cell in cells:
-            yield to_lmdb_key(key), seal_cell(key, cell)
+        yield from map(to_lmdb_row, cells)
 
     return _build_file(path, rows())
 

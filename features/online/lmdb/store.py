@@ -34,7 +34,7 @@ from tondo.features.online.lmdb.cells import (
     find_cells,
     scan_cells,
     to_lmdb_key,
-    to_lmdb_rows,
+    to_lmdb_row,
     write_to_head,
 )
 from tondo.features.online.loading.tail_layers import TailUpdate
@@ -155,7 +155,7 @@ class LmdbStore(OnlineStore, ScannableStore):
         self, version: Version, partition: int, cells: Iterable[Cell], head: Head
     ) -> None:
         catalog.check_partition(version, partition)
-        rows = to_lmdb_rows(cells)
+        rows = [*map(to_lmdb_row, cells)]
         with files.translate_errors(f"the head of view {version.view}"):
             write_to_head(self._head(version, partition), rows, head)
 
