@@ -37,7 +37,9 @@ from tondo.app.monitoring.diagnostics.service.dashboards import load_metric_desc
 SAMPLE = re.compile(r"^(?:ray_)?((?:tondo|serve)_\w+)(?:\{(.*)\})? (\S+)$", re.MULTILINE)
 LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 PARTS = re.compile(r"_(bucket|sum|count)$")
-RARE = re.compile(r"tondo_(llm|follower|features_age|refused|degraded|fallbacks|function|haproxy)_")
+RARE = re.compile(
+    r"tondo_(llm|follower|features_age|refused|degraded|fallbacks|failed_groups|function|haproxy)_"
+)
 """Metrics of language models and followers, which have their own tests, and of rare faults."""
 RAYS = {"Component", "NodeAddress", "SessionName", "Version", "WorkerId"}
 RAYS |= {f"otel_scope_{name}" for name in ("name", "schema_url", "version")}
