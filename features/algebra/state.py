@@ -119,3 +119,18 @@ class EntityState:
         state = EntityState(slots)
         state.merge(data)
         return state
+
+
+def merge_dumps(
+    slots: Slots, dumps: list[bytes | None], changes: list[bytes]
+) -> list[tuple[bytes, bytes]]:
+    """Merges each change into a dump, or into nothing. Returns the head cells and the new dumps."""
+    results = []
+    for index, dump in enumerate(dumps):
+        state = EntityState(slots)
+        if dump is not None:
+            state.merge(dump)
+        state.merge(changes[index])
+        state.settle(state.newest + 1)
+        results.append((state.pack_head(), state.dump()))
+    return results

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import compress
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -22,8 +22,10 @@ from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.values import validate_value
 from tondo.features.offline.ingest import FILE_COLUMN, REASON_COLUMN
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
+from tondo.features.stream.event_batch import EventBatch
 from tondo.features.stream.log import ERASED_ROW, Event
 from tondo.features.stream.message_letters import MESSAGE_FIELD, with_message_columns
+from tondo.features.stream.rows import stored_type
 from tondo.features.values.dtypes import DType, element_dtype, to_arrow
 from tondo.features.values.integers import convert_whole_number
 
@@ -37,7 +39,7 @@ Outcomes = npt.NDArray[np.int8]
 _PYTHON_TYPES = {"bool": bool, "float": float, "int": int, "str": str, "time": int}
 _NONE_TYPE = type(None)
 # The years 1 to 9999: calendars and lakes do not support others.
-_MIN_TIMESTAMP, _MAX_TIMESTAMP = -62_135_596_800_000_000, 253_402_300_799_999_999
+_MIN_TIME, _MAX_TIME = -62_135_596_800_000_000, 253_402_300_799_999_999
 _MAX_REASON_CHARS = 200
 
 
@@ -121,6 +123,17 @@ OUTCOME_FIELD = "__outcome"
 """The log column that marks a row with a PROBLEM as late or refused rather than malformed."""
 
 
+class _Converted(NamedTuple):
+    """Events as typed columns. ``reasons`` says why some are malformed, by row index."""
+
+    columns: dict[str, pa.Array]
+    offsets: npt.NDArray[np.int64]
+    append_times: npt.NDArray[np.int64]
+    reasons: dict[int, str]
+    erased_rows: list[int]
+    marker_rows: list[int]
+
+
 class EventClassifier:
     """Classifies a source's events as accepted, late, malformed, refused or erased.
 
@@ -147,29 +160,23 @@ class EventClassifier:
         self._future_tolerance = tolerance
         self._quarantine_reasons = quarantined
         self._columns = source.columns
+        self._stored_schema = pa.schema(
+            {name: stored_type(dtype) for name, dtype in self._columns.items()}
+            | {PROBLEM_FIELD: pa.string(), POSITIONS_FIELD: pa.struct([])}
+        )
 
     def __call__(self, events: Sequence[Event]) -> EventBlock:
         """Converts a non-empty sequence of events to a block with an outcome for each."""
-        reasons = {
-            row: reason
-            for row, event in enumerate(events)
-            if (
-                reason := self._quarantine_reasons.get(event.offset) or event.row.get(PROBLEM_FIELD)
-            )
-            is not None
-        }
-        rows = [event.row for event in events]
-        columns = {
-            name: _convert_column(name, [row.get(name) for row in rows], dtype, reasons)
-            for name, dtype in self._columns.items()
-        }
-        append_times = np.array([event.appended_at for event in events], dtype=np.int64)
+        converted = self._parse_columns(events) if isinstance(events, EventBatch) else None
+        converted = converted or self._convert_values(events)
+        columns, offsets, append_times, reasons, erased_rows, marker_rows = converted
+        quarantined = self._quarantine_reasons
+        for row in np.flatnonzero(np.isin(offsets, [*quarantined])).tolist() if quarantined else ():
+            reasons[row] = quarantined[int(offsets[row])]
+        rows = {row: events[row].row for row in sorted(reasons)}
         outcomes = self._classify(columns, append_times, reasons)
-        outcomes[[row for row, event in enumerate(events) if event.row is ERASED_ROW]] = ERASED
-        outcomes[[row for row, event in enumerate(events) if POSITIONS_FIELD in event.row]] = (
-            _NO_EVENT
-        )
-        messages = {row: rows[row][MESSAGE_FIELD] for row in reasons if MESSAGE_FIELD in rows[row]}
+        outcomes[erased_rows], outcomes[marker_rows] = ERASED, _NO_EVENT
+        messages = {row: each[MESSAGE_FIELD] for row, each in rows.items() if MESSAGE_FIELD in each}
         outcomes[[*messages]] = [rows[row].get(OUTCOME_FIELD, MALFORMED) for row in messages]
         is_refused = outcomes == REFUSED
         available_times = columns[self._source.available_at]
@@ -177,15 +184,56 @@ class EventClassifier:
             available_times, append_times, is_refused
         )
         columns[PARTITION_COLUMN] = pa.repeat(pa.scalar(self._partition, pa.int32()), len(events))
-        columns[OFFSET_COLUMN] = pa.array([event.offset for event in events], pa.int64())
-        last_event = events[-1]
+        columns[OFFSET_COLUMN] = pa.array(offsets)
         return EventBlock(
             pa.table(columns),
             outcomes,
             reasons,
-            last_event.offset + 1,
-            last_event.appended_at,
+            int(offsets[-1]) + 1,
+            int(append_times[-1]),
             messages=messages if self._source.topic else None,
+        )
+
+    def _parse_columns(self, events: EventBatch) -> _Converted | None:
+        """Parses what intake has validated. Returns None if the values must be checked again."""
+        if (table := events.columns(self._stored_schema)) is None:
+            return None
+        try:
+            columns = {
+                name: _from_stored(table[name].combine_chunks(), dtype)
+                for name, dtype in self._columns.items()
+            }
+        except pa.ArrowInvalid:
+            return None
+        problems, markers = table[PROBLEM_FIELD], table[POSITIONS_FIELD]
+        has_erased_rows = None in events.rows
+        return _Converted(
+            columns,
+            np.arange(events.start, events.end),
+            np.array(events.times, np.int64),
+            {row: problems[row].as_py() for row in _valid_rows(problems)},
+            [row for row, each in enumerate(events.rows) if each is None]
+            if has_erased_rows
+            else [],
+            _valid_rows(markers),
+        )
+
+    def _convert_values(self, events: Sequence[Event]) -> _Converted:
+        events = [*events]
+        rows = [event.row for event in events]
+        problems = enumerate(row.get(PROBLEM_FIELD) for row in rows)
+        reasons = {row: problem for row, problem in problems if problem is not None}
+        columns = {
+            name: _convert_column(name, [row.get(name) for row in rows], dtype, reasons)
+            for name, dtype in self._columns.items()
+        }
+        return _Converted(
+            columns,
+            np.array([event.offset for event in events], np.int64),
+            np.array([event.appended_at for event in events], np.int64),
+            reasons,
+            [index for index, row in enumerate(rows) if row is ERASED_ROW],
+            [index for index, row in enumerate(rows) if POSITIONS_FIELD in row],
         )
 
     def _classify(
@@ -246,13 +294,21 @@ def _convert_column(
 
 
 def _to_array(values: list[Any], dtype: DType) -> pa.Array:
-    array = pa.array(values, pa.int64() if dtype == "time" else to_arrow(dtype))
-    if dtype != "time":
-        return array
-    min_time, max_time = pc.min_max(array).as_py().values()
-    if min_time is not None and (min_time < _MIN_TIMESTAMP or max_time > _MAX_TIMESTAMP):
-        raise pa.ArrowInvalid("a timestamp is outside the years 1 to 9999")
-    return array.cast(to_arrow("time"))
+    return _from_stored(pa.array(values, stored_type(dtype)), dtype)
+
+
+def _valid_rows(column: pa.ChunkedArray) -> list[int]:
+    rows: list[int] = pc.indices_nonzero(column.is_valid()).to_pylist()
+    return rows
+
+
+def _from_stored(array: pa.Array, dtype: DType) -> pa.Array:
+    """Raises ArrowInvalid for a time that is out of range."""
+    if dtype in ("time", "list<time>"):
+        times = pc.min_max(array if dtype == "time" else array.flatten()).as_py()
+        if times["min"] is not None and not _MIN_TIME <= times["min"] <= times["max"] <= _MAX_TIME:
+            raise pa.ArrowInvalid("a timestamp is outside the years 1 to 9999")
+    return array.cast(to_arrow(dtype))
 
 
 def _validate_value(name: str, value: Any, dtype: DType) -> Any:

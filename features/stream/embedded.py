@@ -15,9 +15,9 @@ from typing import Any
 
 from tondo.features.errors import DamagedData
 from tondo.features.stream.appender import PartitionAppender, erase_events, prepare_partition
+from tondo.features.stream.event_batch import EventBatch
 from tondo.features.stream.log import (
     AppendHold,
-    Event,
     EventLog,
     check_partition,
     check_partition_count,
@@ -64,7 +64,7 @@ class EmbeddedLog(EventLog):
             return self.end(partition)
         return self._get_partition(partition).append(packed_rows, self._clock)
 
-    def read(self, partition: int, offset: int, limit: int) -> list[Event]:
+    def read(self, partition: int, offset: int, limit: int) -> EventBatch:
         return self._get_partition(partition).read(offset, limit)
 
     def erase(self, offsets: Mapping[int, Collection[int]], hold: AppendHold = nullcontext) -> int:
@@ -123,16 +123,15 @@ class _Partition:
             self.close()  # the appender writes to a file that may be replaced
             return erase_events(self._folder, frozenset(offsets), hold)
 
-    def read(self, offset: int, limit: int) -> list[Event]:
+    def read(self, offset: int, limit: int) -> EventBatch:
         with self._read_lock:
             segments = self._load_segments()
             index = bisect_right(segments, offset, key=lambda segment: segment.first) - 1
             if index < 0:
                 raise expired_offset_error(offset, segments[0].first)
-            events: list[Event] = []
+            events = EventBatch(offset)
             while len(events) < limit:
-                batch, end = segments[index].read(offset + len(events), limit - len(events))
-                events += batch
+                end = segments[index].read(events, limit - len(events))
                 if len(events) >= limit or not self._open_next_segment(index, end):
                     break
                 index += 1

@@ -14,8 +14,8 @@ from uuid import uuid4
 from zlib import crc32
 
 from tondo.features.errors import DamagedData
-from tondo.features.stream.log import ERASED_ROW, Event
-from tondo.features.stream.rows import PackedRow, unpack_row
+from tondo.features.stream.event_batch import EventBatch
+from tondo.features.stream.rows import PackedRow
 
 _CHECKSUM_STRUCT = struct.Struct("<I")
 _BODY_STRUCT = struct.Struct("<qqB")
@@ -91,10 +91,10 @@ def read_frame(frame: bytes, payload: bytes, location: str) -> EventFrame:
     )
 
 
-def decode_event(frame: EventFrame, payload: bytes) -> Event:
-    """Builds an event from a frame and its row."""
-    row = ERASED_ROW if frame.erased else unpack_row(payload, frame.escaped)
-    return Event(frame.offset, frame.appended_at, row)
+def add_event(batch: EventBatch, frame: EventFrame, payload: bytes) -> None:
+    """Adds the next event to a batch."""
+    batch.times.append(frame.appended_at)
+    batch.rows.append(None if frame.erased else (payload, frame.escaped))
 
 
 def _corruption_error(location: str) -> DamagedData:

@@ -17,6 +17,7 @@ from typing import Any
 import numpy as np
 import orjson
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.features.algebra.view import event_ids
 from tondo.features.definitions.sources import Source
@@ -28,7 +29,7 @@ from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.table import TypedRows
 from tondo.features.stream.log import EventLog, read_events
-from tondo.features.stream.rows import to_log_rows
+from tondo.features.stream.rows import PackedRows, pack_table
 from tondo.features.system.file_locks import open_locked
 from tondo.features.system.files import storage, write_file
 from tondo.features.system.progress import ProgressCallback
@@ -161,13 +162,18 @@ def assign_partitions(source: Source, rows: pa.Table, partition_count: int) -> l
 
 def partition_log_rows(
     source: Source, rows: pa.Table, partition_count: int
-) -> dict[int, list[dict[str, Any]]]:
+) -> dict[int, PackedRows]:
     """Converts typed rows to log rows and groups them by partition, preserving order."""
+    partitions = _split_by_partition(source, rows, partition_count)
+    return {partition: pack_table(table) for partition, table in partitions}
+
+
+def _split_by_partition(
+    source: Source, rows: pa.Table, partition_count: int
+) -> Iterator[tuple[int, pa.Table]]:
     buckets = np.array(assign_partitions(source, rows, partition_count))
-    return {
-        partition: to_log_rows(rows.filter(pa.array(buckets == partition)))
-        for partition in np.unique(buckets).tolist()
-    }
+    for partition in np.unique(buckets).tolist():
+        yield partition, rows.filter(pa.array(buckets == partition))
 
 
 def _append_file(
@@ -197,14 +203,14 @@ def _append_missing_rows(
         # Erased rows are numbered too, or an erasure would shift the numbers of a resumed file.
         is_erased = pa.array(erased.mask(rows))
         marked = erased.without_undeclared(rows).append_column(_ERASED_FIELD, is_erased)
-        for partition, partition_rows in partition_log_rows(source, marked, log.partitions).items():
-            tagged_rows = [
-                row | {ORIGIN_FIELD: f"{attempt.origin}{row_number}"}
-                for row_number, row in enumerate(partition_rows, row_counts[partition])
-                if not row.pop(_ERASED_FIELD) and row_number >= appended_counts[partition]
-            ]
-            log.append(partition, tagged_rows)
-            row_counts[partition] += len(partition_rows)
+        for partition, table in _split_by_partition(source, marked, log.partitions):
+            numbers = row_counts[partition] + np.arange(table.num_rows)
+            is_kept = ~table[_ERASED_FIELD].to_numpy() & (numbers >= appended_counts[partition])
+            texts = pa.array(numbers).cast(pa.string())
+            origins = pc.binary_join_element_wise(attempt.origin, texts, "")
+            tagged = table.drop_columns(_ERASED_FIELD).append_column(ORIGIN_FIELD, origins)
+            log.append(partition, pack_table(tagged.filter(pa.array(is_kept))))
+            row_counts[partition] += table.num_rows
         yield rows.num_rows
 
 

@@ -59,7 +59,7 @@ class EventLog(Protocol):
         """
         ...
 
-    def read(self, partition: int, offset: int, limit: int) -> list[Event]:
+    def read(self, partition: int, offset: int, limit: int) -> Sequence[Event]:
         """Returns up to ``limit`` events starting at ``offset``; empty at the end of the log.
 
         Raises DamagedData for a corrupted event, NotFound for an offset that

@@ -11,9 +11,11 @@ follow it in the background (see ``function_heads``).
 from __future__ import annotations
 
 import logging
+from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from functools import partial
+from operator import attrgetter
 from typing import Any, NoReturn
 
 import pyarrow as pa
@@ -185,7 +187,7 @@ class StreamProcessor:
             self._recover()
             events = self._log.read(self._partition, self.offset, limit)
             if events and events[-1].appended_at >= before:
-                events = [event for event in events if event.appended_at < before]
+                events = events[: bisect_left(events, before, key=attrgetter("appended_at"))]
             if events:
                 end = events[-1].offset + 1
                 if self._oldest_unflushed_time is None:

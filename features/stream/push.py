@@ -28,6 +28,7 @@ from tondo.features.reading.json_text import (
 from tondo.features.reading.piece import FileBatch
 from tondo.features.reading.table import cast_batch
 from tondo.features.stream.log import EventLog
+from tondo.features.stream.rows import PackedRow, PackedRows, pack_rows
 from tondo.features.values.naming import did_you_mean
 
 MAX_EVENTS = 10_000
@@ -37,7 +38,7 @@ _FORMAT_HINT = (
     f'Send one event as an object, or several as {{"{EVENTS_KEY}": [{{…}}, …]}} or as NDJSON.'
 )
 Rows = Sequence[Mapping[str, Any]]
-_PendingAppend = tuple[Rows, "Future[int]"]
+_PendingAppend = tuple[list[PackedRow], "Future[int]"]
 
 
 def parse_events(body: bytes, *, lines: bool = False) -> list[dict[str, Any]]:
@@ -159,9 +160,9 @@ class SharedAppender:
         Raises Unavailable, without appending, if the wait for earlier appends times out. Errors
         from the log propagate.
         """
-        future: Future[int] = Future()
+        future, packed_rows = Future[int](), pack_rows(rows)
         with self._mutex:
-            self._pending_appends.append((rows, future))
+            self._pending_appends.append((packed_rows, future))
         if self._append_lock.acquire(timeout=self._timeout_s):
             try:
                 self._drain_queue()
@@ -184,7 +185,7 @@ class SharedAppender:
         with self._mutex:
             batch, self._pending_appends = self._pending_appends, []
         if batch and not self._append_batch(batch):
-            for call in batch:  # an invalid row must not affect the rows of other calls
+            for call in batch:  # an oversized row must not affect the rows of other calls
                 self._append_batch([call])
 
     def _append_batch(self, batch: Sequence[_PendingAppend]) -> bool:
@@ -192,7 +193,7 @@ class SharedAppender:
 
         Returns False if the batched calls must be retried individually.
         """
-        rows = [row for call_rows, _ in batch for row in call_rows]
+        rows = PackedRows([row for call_rows, _ in batch for row in call_rows])
         try:
             offset = self._append_with_retry(rows) - len(rows)
         except BaseException as error:

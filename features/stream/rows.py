@@ -7,16 +7,16 @@ wrapped again to avoid ambiguity. A flag marks escaped rows, so other rows decod
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from itertools import repeat
+from dataclasses import dataclass
 from math import isfinite
-from typing import Any
+from typing import Any, overload
 
 import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.errors import BadInput
-from tondo.features.values.dtypes import as_list
+from tondo.features.values.dtypes import DType, as_list, from_arrow, to_arrow
 
 PackedRow = tuple[bytes, bool]
 """A JSON-encoded row and a flag that is true if it contains escaped values."""
@@ -28,18 +28,67 @@ _SUPPORTED_TYPES_HINT = (
 )
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class PackedRows(Sequence[Mapping[str, Any]]):
+    """Rows that are serialized already, so that a log appends them as they are."""
+
+    packed: list[PackedRow]
+
+    def __len__(self) -> int:
+        return len(self.packed)
+
+    @overload
+    def __getitem__(self, index: int) -> Mapping[str, Any]: ...
+
+    @overload
+    def __getitem__(self, index: slice) -> PackedRows: ...
+
+    def __getitem__(self, index: int | slice) -> Mapping[str, Any] | PackedRows:
+        if isinstance(index, slice):
+            return PackedRows(self.packed[index])
+        return unpack_row(*self.packed[index])
+
+
 def pack_rows(rows: Sequence[Mapping[str, Any]]) -> list[PackedRow]:
     """Serializes rows. Raises BadInput with the row number if a row is not serializable."""
+    if isinstance(rows, PackedRows):
+        return rows.packed
     return [_pack_row(row_index, row) for row_index, row in enumerate(rows)]
 
 
-def to_log_rows(rows: pa.Table) -> list[dict[str, Any]]:
-    """Converts an Arrow table to log rows, with timestamps as UTC µs."""
-    columns = [
-        as_list(pc.cast(column, pa.int64()) if pa.types.is_timestamp(column.type) else column)
-        for column in rows.columns
-    ]
-    return list(map(dict, map(zip, repeat(rows.column_names), zip(*columns, strict=True))))
+def pack_table(rows: pa.Table) -> PackedRows:
+    """Serializes typed rows column by column, with timestamps as UTC µs."""
+    if not rows.num_rows:
+        return PackedRows([])
+    fields = (orjson.dumps(name).replace(b"%", b"%%") + b":%b" for name in rows.column_names)
+    template, is_escaped = b"{%b}" % b",".join(fields), [False] * rows.num_rows
+    columns = [_pack_column(column, is_escaped) for column in rows.columns]
+    payloads = map(template.__mod__, zip(*columns, strict=True))
+    return PackedRows([*zip(payloads, is_escaped, strict=True)])
+
+
+def stored_type(dtype: DType) -> pa.DataType:
+    """Returns the type that a column has in the log, where times are numbers."""
+    return to_arrow(dtype.replace("time", "int"))
+
+
+def _pack_column(column: pa.ChunkedArray, is_escaped: list[bool]) -> list[bytes]:
+    """Returns the JSON of each value, and notes the rows in which one had to be escaped."""
+    values = as_list(column.cast(stored_type(from_arrow(column.type))))
+    if pa.types.is_map(column.type):
+        values = [None if pairs is None else dict(pairs) for pairs in values]
+    is_finite = not pa.types.is_floating(column.type) or _is_finite(column)
+    if is_finite and not pa.types.is_nested(column.type):
+        # Each value gets a line of its own, since JSON escapes the line breaks in strings.
+        return orjson.dumps(values, option=orjson.OPT_INDENT_2)[4:-2].split(b",\n  ")
+    for number, value in enumerate(values):
+        if not _is_json_safe(value):
+            values[number], is_escaped[number] = _escape(value), True
+    return [*map(_to_json, values)]
+
+
+def _is_finite(column: pa.ChunkedArray) -> bool:
+    return bool(pc.all(pc.is_finite(column), min_count=0).as_py())
 
 
 def unpack_row(payload: bytes, is_escaped: bool) -> dict[str, Any]:
@@ -60,10 +109,12 @@ def _pack_row(row_index: int, row: Mapping[str, Any]) -> PackedRow:
 def _serialize(row: dict[str, Any]) -> PackedRow:
     values = row.values()
     is_json_safe = _PLAIN_TYPES.issuperset(map(type, values)) or all(map(_is_json_safe, values))
-    text = orjson.dumps(
-        row if is_json_safe else {name: _escape(value) for name, value in row.items()}
-    )
-    return bytes(memoryview(text)), not is_json_safe  # a copy: orjson keeps 4 KiB for every result
+    safe_row = row if is_json_safe else {name: _escape(value) for name, value in row.items()}
+    return _to_json(safe_row), not is_json_safe
+
+
+def _to_json(value: Any) -> bytes:
+    return bytes(memoryview(orjson.dumps(value)))  # a copy: orjson keeps 4 KiB for every result
 
 
 def _is_json_safe(value: Any) -> bool:

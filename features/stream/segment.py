@@ -1,3 +1,4 @@
+# compiled with mypyc
 """The event log's segment file format: a header (the mark) followed by records.
 
 ::
@@ -19,12 +20,13 @@ import struct
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from contextlib import contextmanager
-from itertools import islice
 from pathlib import Path
+from typing import Any
 from zlib import crc32
 
 from tondo.features.errors import DamagedData, NotFound
-from tondo.features.stream.log import ERASED_ROW, MIN_TIMESTAMP, Event
+from tondo.features.stream.event_batch import EventBatch
+from tondo.features.stream.log import MIN_TIMESTAMP
 from tondo.features.stream.records import (
     RESTORE_HINT,
     SegmentPosition,
@@ -32,7 +34,6 @@ from tondo.features.stream.records import (
     corruption_error,
     iter_records,
 )
-from tondo.features.stream.rows import unpack_row
 from tondo.features.system.files import storage
 
 HEADER_BYTES = 64
@@ -95,33 +96,34 @@ class Segment:
         with self._open() as fd:
             return read_durable_end(fd, self.path)
 
-    def read(self, offset: int, limit: int) -> tuple[list[Event], SegmentPosition]:
-        """Returns up to ``limit`` events starting at ``offset``, and the segment's end."""
+    def read(self, events: EventBatch, limit: int) -> SegmentPosition:
+        """Adds up to ``limit`` events to the end of a batch, and returns the segment's end."""
+        offset: int = events.end
+        times: list[int] = events.times
+        rows: list[Any] = events.rows
         with self._open() as fd:
             end = read_durable_end(fd, self.path)
-            events: list[Event] = []
             if offset < end.offset:
-                start = self._find_scan_start(offset)
-                records = islice(self._scan_records(fd, start, end), offset - start.offset, None)
-                for record in islice(records, limit):
-                    is_escaped = record.is_escaped
-                    row = ERASED_ROW if record.is_erased else unpack_row(record.payload, is_escaped)
-                    events.append(Event(record.offset, record.appended_at, row))
-                if events:
-                    self._cursor = record.after
-            return events, end
+                for record in self._scan_records(fd, self._find_scan_start(offset), end):
+                    if record.offset >= offset:
+                        times.append(record.appended_at)
+                        rows.append(
+                            None if record.is_erased else (record.payload, record.is_escaped)
+                        )
+                        if record.offset + 1 == offset + limit:
+                            break
+                self._cursor = record.after
+        return end
 
     def offset_at(self, appended_at: int) -> int:
         """Returns the first offset appended at or after a timestamp, or else the end offset."""
         with self._open() as fd:
             end = read_durable_end(fd, self.path)
             index = bisect_left(self._index, appended_at, key=lambda entry: entry.before) - 1
-            matching_offsets = (
-                record.offset
-                for record in self._scan_records(fd, self._index[max(index, 0)], end)
-                if record.appended_at >= appended_at
-            )
-            return next(matching_offsets, end.offset)
+            for record in self._scan_records(fd, self._index[max(index, 0)], end):
+                if record.appended_at >= appended_at:
+                    return record.offset
+        return end.offset
 
     def _find_scan_start(self, offset: int) -> SegmentPosition:
         index = bisect_right(self._index, offset, key=lambda entry: entry.offset) - 1
@@ -131,10 +133,11 @@ class Segment:
     def _scan_records(
         self, fd: int, start: SegmentPosition, end: SegmentPosition
     ) -> Iterator[SegmentRecord]:
-        offset = start.offset
+        offset, next_entry = start.offset, self._index[-1].position + _INDEX_INTERVAL_BYTES
         for record in iter_records(fd, self.path, start, end.position):
-            if record.end >= self._index[-1].position + _INDEX_INTERVAL_BYTES:
+            if record.end >= next_entry:
                 self._index.append(record.after)
+                next_entry = record.end + _INDEX_INTERVAL_BYTES
             offset += 1
             yield record
         if offset != end.offset:

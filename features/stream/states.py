@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from itertools import filterfalse
 
 from tondo.features.algebra.compiled import Slots
-from tondo.features.algebra.state import EntityState
+from tondo.features.algebra.state import EntityState, merge_dumps
 from tondo.features.batch.tile_updates import TileUpdates
 from tondo.features.online.store import Cell
 from tondo.features.stream.checkpoint import Checkpoint
@@ -51,13 +52,11 @@ class StateCache:
         kept.update(row.key for row in updates.single_events if row.key in dumps)
         self._decode({key: dumps[key] for key in kept})
         self._previous_keys = keys
-        for key, changes in zip(updates.keys, updates.dumps, strict=True):
-            if key in cached:
-                cached[key].merge(changes)
-            else:
-                state = _load(slots, dumps[key])
-                state.merge(changes)
-                self._serialized[key] = _serialize(state)
+        changes = dict(zip(updates.keys, updates.dumps, strict=True))
+        for key in changes.keys() & cached.keys():
+            cached[key].merge(changes.pop(key))
+        merged = merge_dumps(slots, [*map(dumps.__getitem__, changes)], [*changes.values()])
+        self._serialized.update(zip(changes, merged, strict=True))
         for row in updates.single_events:
             cached[row.key].add(row)
         self.touched |= keys
@@ -84,12 +83,11 @@ class StateCache:
     def _uncached_dumps(self, keys: Collection[bytes]) -> dict[bytes, bytes | None]:
         """Returns the dumps of the entities that are not in the cache, with None for new ones."""
         # The checkpoint finds keys faster in sorted order.
-        missing_keys = sorted(key for key in keys if key not in self._states_by_key)
-        saved_dumps = self._checkpoint.get(self.space, missing_keys)
-        return {
-            key: self._serialized[key][1] if key in self._serialized else dump
-            for key, dump in zip(missing_keys, saved_dumps, strict=True)
-        }
+        missing_keys = sorted(filterfalse(self._states_by_key.__contains__, keys))
+        dumps = dict(zip(missing_keys, self._checkpoint.get(self.space, missing_keys), strict=True))
+        for key in dumps.keys() & self._serialized.keys():
+            dumps[key] = self._serialized[key][1]
+        return dumps
 
     def _decode(self, dumps: Mapping[bytes, bytes | None]) -> None:
         for key, dump in dumps.items():

@@ -78,7 +78,7 @@ def test_an_empty_log_has_nothing(log: EventLog) -> None:
     """It ends at offset 0, and reading finds no event and no error."""
     assert log.partitions == 3
     assert [log.end(partition) for partition in range(3)] == [0, 0, 0]
-    assert log.read(1, 0, 10) == []
+    assert list(log.read(1, 0, 10)) == []
     assert log.offset_at(1, START) == 0
 
 
@@ -87,7 +87,7 @@ def test_events_come_back_in_their_order(log: EventLog, clock: ManualClock) -> N
     assert log.append(0, numbered(5, 3)) == 2
     clock.advance(7)
     assert log.append(0, numbered(9)) == 3
-    assert log.read(0, 0, 10) == [
+    assert list(log.read(0, 0, 10)) == [
         Event(0, START, {"number": 5, "name": "row 5"}),
         Event(1, START, {"number": 3, "name": "row 3"}),
         Event(2, START + 7, {"number": 9, "name": "row 9"}),
@@ -137,7 +137,7 @@ def test_what_was_never_there_is_not_found(log: EventLog) -> None:
     log.append(0, numbered(1))
     with pytest.raises(NotFound):
         log.read(0, -1, 10)
-    assert log.read(0, 5, 10) == []
+    assert list(log.read(0, 5, 10)) == []
 
 
 def test_no_rows_add_nothing(log: EventLog) -> None:

@@ -27,7 +27,7 @@ def test_an_erased_event_keeps_its_place_only(log: EventLog, clock: ManualClock)
     assert log.read(1, 20, 9)[0].row["number"] == 20
     assert log.erase({1: [3, 20, 3]}) == 2
     assert log.erase({1: [20, 3, 99, -1]}) == 0
-    events = log.read(1, 0, 99)
+    events = list(log.read(1, 0, 99))
     assert [event.offset for event in events] == list(range(21))
     assert log.end(1) == 21
     assert [event.row.get("number") for event in events if event.offset not in (3, 20)] == [
@@ -38,7 +38,7 @@ def test_an_erased_event_keeps_its_place_only(log: EventLog, clock: ManualClock)
         Event(20, START + 7, ERASED_ROW),
     )
     assert [event.offset for event in events if event.erased] == [3, 20]
-    assert (log.offset_at(1, START + 1), log.read(1, 20, 1)) == (20, [events[20]])
+    assert (log.offset_at(1, START + 1), list(log.read(1, 20, 1))) == (20, [events[20]])
     assert log.append(1, numbered(21)) == 22
     assert log.read(1, 21, 9)[0].row["number"] == 21
 
@@ -50,7 +50,7 @@ def test_partitions_are_erased_together(log: EventLog) -> None:
     assert (log.erase({}), log.erase({0: []}), log.erase({1: [0]})) == (0, 0, 0)
     assert log.erase({0: [0], 2: [0]}) == 2
     assert [event.erased for event in log.read(0, 0, 9)] == [True, False]
-    rest = log.read(2, 1, 9)
+    rest = list(log.read(2, 1, 9))
     assert [same(dict(event.row), row) for event, row in
             zip(rest, [{"value": math.nan}, {}], strict=True)] == [True, True]  # fmt: skip
     assert [event.erased for event in rest] == [False, False]
@@ -104,7 +104,7 @@ def erased_are_gone(place: Place, batches: list[list[dict[str, Any]]], chosen: l
             log.append(0, batch)
         wanted = {number for number in chosen if number < len(rows)}
         assert log.erase({0: chosen}) == len(wanted)
-        events = log.read(0, 0, 100)
+        events = list(log.read(0, 0, 100))
         assert {event.offset for event in events if event.erased} == wanted
         kept = [row for number, row in enumerate(rows) if number not in wanted]
         assert same([event.row for event in events if not event.erased], kept)

@@ -156,7 +156,7 @@ def test_a_server_that_does_not_answer_is_told(mortal: Mortal, fault: str) -> No
             mortal.server.process.thaw()
     end = settled(log)
     assert log.append(0, numbered(2)) == end + 1
-    events = log.read(0, 0, 9)
+    events = list(log.read(0, 0, 9))
     assert [event.offset for event in events] == list(range(end + 1))
     assert events[-1].row["number"] == 2
 
@@ -193,7 +193,7 @@ def test_nothing_acknowledged_is_lost(mortal: Mortal) -> None:
     assert [event.offset for event in read] == list(range(len(written)))
     times = [event.appended_at for event in read]
     assert times == sorted(times)
-    assert mortal.open(1).read(0, 0, len(written) + 1) == read
+    assert list(mortal.open(1).read(0, 0, len(written) + 1)) == read
     assert story.failures > 0
 
 
@@ -236,7 +236,7 @@ class Story:
         while not is_last or len(found) < settled(log):
             is_last = self.written.is_set()
             try:
-                found += log.read(0, len(found), 7)
+                found += list(log.read(0, len(found), 7))
             except Unavailable:
                 self.up.wait(_PATIENCE_S)
         return found

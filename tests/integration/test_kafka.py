@@ -272,7 +272,7 @@ def test_what_is_left_by_retention_is_erased(
     assert own.erase({0: [2, 699, 6]}) == 2
     with closing(KafkaLog(kafka.servers, name, 1, ManualClock(promises.START + 5))) as new:
         for log in (own, new):
-            events = log.read(0, 4, 999)
+            events = list(log.read(0, 4, 999))
             assert [event.offset for event in events] == list(range(4, 700))
             assert [event.offset for event in events if event.erased] == [6, 699]
             with pytest.raises(NotFound, match=r"Start reading at event 4\."):

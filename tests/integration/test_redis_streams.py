@@ -75,7 +75,7 @@ def test_what_was_trimmed_is_not_found(own: RedisLog, client: redis.Redis, name:
     client.xtrim(stream, maxlen=0, approximate=False)
     with pytest.raises(NotFound, match=r"Start reading at event 10\."):
         own.read(0, 9, 2)
-    assert own.read(0, 10, 2) == []
+    assert list(own.read(0, 10, 2)) == []
     assert own.offset_at(0, 0) == own.end(0) == 10
     assert own.append(0, numbered(10)) == 11
     assert [event.row["number"] for event in own.read(0, 10, 2)] == [10]

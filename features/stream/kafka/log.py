@@ -7,6 +7,7 @@ from contextlib import nullcontext
 from typing import Any
 
 from tondo.features.errors import BadInput
+from tondo.features.stream.event_batch import EventBatch
 from tondo.features.stream.kafka.connection import Access, KafkaConnection
 from tondo.features.stream.kafka.erasure import TopicErasure
 from tondo.features.stream.kafka.partition import KafkaPartition
@@ -15,7 +16,6 @@ from tondo.features.stream.kafka.topic import open_topic, remove_topic, require_
 from tondo.features.stream.kafka.writer import PartitionWriter
 from tondo.features.stream.log import (
     AppendHold,
-    Event,
     EventLog,
     check_partition,
     check_partition_count,
@@ -88,7 +88,7 @@ class KafkaLog(EventLog):
                 self._may_append = True
             return writer.append(packed_rows, self._clock) if packed_rows else writer.settle()
 
-    def read(self, partition: int, offset: int, limit: int) -> list[Event]:
+    def read(self, partition: int, offset: int, limit: int) -> EventBatch:
         check_partition(partition, self.partitions)
         with self._connection.explain_timeouts():
             return self._readers[partition].read(offset, limit)

@@ -11,7 +11,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from tondo.features.errors import DamagedData, NotFound
-from tondo.features.stream.frames import decode_event
+from tondo.features.stream.event_batch import EventBatch
+from tondo.features.stream.frames import add_event
 from tondo.features.stream.kafka.connection import (
     CallDeadline,
     KafkaConnection,
@@ -25,7 +26,6 @@ from tondo.features.stream.kafka.reader import (
 )
 from tondo.features.stream.log import (
     MIN_TIMESTAMP,
-    Event,
     expired_offset_error,
     missing_event_error,
 )
@@ -57,9 +57,12 @@ class KafkaPartition:
         """The partition's name, formatted as ``topic/partition``."""
         return self._reader.name
 
-    def read(self, offset: int, limit: int) -> list[Event]:
+    def read(self, offset: int, limit: int) -> EventBatch:
         """Returns up to ``limit`` events, starting at ``offset``."""
-        return [decode_event(r.frame, r.payload) for r in self.records(offset, limit)]
+        events = EventBatch(offset)
+        for record in self.records(offset, limit):
+            add_event(events, record.frame, record.payload)
+        return events
 
     def records(self, offset: int, limit: int) -> list[KafkaRecord]:
         """Returns up to ``limit`` raw Kafka records, starting at ``offset``."""

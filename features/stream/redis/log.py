@@ -19,11 +19,11 @@ from typing import Any, NamedTuple
 from redis import exceptions
 
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
-from tondo.features.stream.frames import decode_event, encode_frames, new_append_id, read_frame
+from tondo.features.stream.event_batch import EventBatch
+from tondo.features.stream.frames import add_event, encode_frames, new_append_id, read_frame
 from tondo.features.stream.log import (
     MIN_TIMESTAMP,
     AppendHold,
-    Event,
     EventLog,
     check_partition,
     check_partition_count,
@@ -147,17 +147,18 @@ class RedisLog(EventLog):
                 else self._fence_pending_appends(partition)
             )
 
-    def read(self, partition: int, offset: int, limit: int) -> list[Event]:
+    def read(self, partition: int, offset: int, limit: int) -> EventBatch:
         check_partition(partition, self.partitions)
         if offset < 0:
             raise expired_offset_error(offset, 0)
-        events: list[Event] = []
+        events = EventBatch(offset)
         with _translate_errors(self._name):
             while len(events) < limit:
                 count = min(_READ_BATCH_SIZE, limit - len(events))
-                chunk = self._read_chunk(partition, offset + len(events), count)
-                events += chunk
-                if len(chunk) < count:
+                entries = self._read_entries(partition, events.end, count)
+                for entry in entries:
+                    self._add_entry(events, partition, entry)
+                if len(entries) < count:
                     break
         return events
 
@@ -202,7 +203,7 @@ class RedisLog(EventLog):
             return retained_offsets.start + bisect_left(
                 retained_offsets,
                 appended_at,
-                key=lambda offset: self._read_chunk(partition, offset, 1)[0].appended_at,
+                key=lambda offset: self.read(partition, offset, 1).times[0],
             )
 
     def close(self) -> None:
@@ -272,7 +273,7 @@ class RedisLog(EventLog):
             "Check the replicas. The events are in the log, but may be lost on failover.",
         )
 
-    def _read_chunk(self, partition: int, offset: int, limit: int) -> list[Event]:
+    def _read_entries(self, partition: int, offset: int, limit: int) -> list[Any]:
         def fetch(redis: Any) -> Any:
             # A full Redis may refuse transactions. The end comes first, so that an append in
             # between does not look like a missing event.
@@ -286,7 +287,7 @@ class RedisLog(EventLog):
             raise self._missing_log_error()
         if offset < (_entry_offset(entries[0]) if entries else int(end)):
             raise self._missing_offset_error(partition, offset, int(end))
-        return [self._event(partition, offset + n, entry) for n, entry in enumerate(entries)]
+        return list(entries)
 
     def _missing_offset_error(
         self, partition: int, offset: int, end: int
@@ -297,14 +298,15 @@ class RedisLog(EventLog):
             return expired_offset_error(offset, first_offset)
         return missing_event_error(offset, "stream", self._stream_key(partition))
 
-    def _event(self, partition: int, offset: int, entry: Any) -> Event:
+    def _add_entry(self, events: EventBatch, partition: int, entry: Any) -> None:
+        offset = events.end
         location = f"event {offset} of {self._stream_key(partition)}"
         fields = entry[1] or {}
         row = fields.get(b"row", b"")
         frame = read_frame(fields.get(b"frame", b""), row, location)
         if frame.offset != offset:
             raise missing_event_error(offset, "stream", self._stream_key(partition))
-        return decode_event(frame, row)
+        add_event(events, frame, row)
 
     def _fetch_end(self, partition: int) -> _PartitionState:
         state_key = self._state(partition)

@@ -8,15 +8,14 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import nullcontext
 from typing import Any
 
+from tondo.features.stream.event_batch import EventBatch
 from tondo.features.stream.log import (
-    ERASED_ROW,
     AppendHold,
-    Event,
     check_partition,
     check_partition_count,
     expired_offset_error,
 )
-from tondo.features.stream.rows import PackedRow, pack_rows, unpack_row
+from tondo.features.stream.rows import PackedRow, pack_rows
 from tondo.features.system.clock import Clock
 
 
@@ -43,15 +42,12 @@ class MemoryLog:
             events += [(now, row) for row in packed]
             return len(events)
 
-    def read(self, partition: int, offset: int, limit: int) -> list[Event]:
+    def read(self, partition: int, offset: int, limit: int) -> EventBatch:
         """Up to ``limit`` events from an offset on; none at the end of the log."""
         if offset < 0:
             raise expired_offset_error(offset, 0)
         found = self._partition(partition)[offset : offset + max(limit, 0)]
-        return [
-            Event(offset + number, appended_at, unpack_row(*packed) if packed else ERASED_ROW)
-            for number, (appended_at, packed) in enumerate(found)
-        ]
+        return EventBatch(offset, [at for at, _ in found], [row for _, row in found])
 
     def erase(self, offsets: Mapping[int, Collection[int]], hold: AppendHold = nullcontext) -> int:
         """Erases the rows of these events for good; returns how many were not erased yet."""

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from tests.support.crashes import Crash
 from tests.support.features.stream_processor import Bench
 from tondo.features.algebra.state import EntityState
+from tondo.features.stream import states
 from tondo.features.stream.attempts import MAX_CRASHES
 
 POISON = 666.0
@@ -26,6 +27,18 @@ def deadly(error: type[BaseException], limit: int | None = None) -> Callable[...
         return dump(self)
 
     return dumps
+
+
+def poison_merges(monkeypatch) -> None:
+    """Compiled code does not see patched methods, so this calls them on what it has merged."""
+    merge_dumps = states.merge_dumps
+
+    def merge_and_serialize(slots, *dumps):
+        return [
+            states._serialize(EntityState.load(slots, d)) for _, d in merge_dumps(slots, *dumps)
+        ]
+
+    monkeypatch.setattr(states, "merge_dumps", merge_and_serialize)
 
 
 def deaths(bench: Bench, most: int = 40) -> int:

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.crashes import Crash
-from tests.support.features.stream_poison import DEATHS, POISON, deadly, deaths
+from tests.support.features.stream_poison import DEATHS, POISON, deadly, deaths, poison_merges
 from tests.support.features.stream_processor import FIRST, NOW, OTHER, Bench, bench
 from tondo.features.algebra.state import EntityState
 from tondo.features.offline.ingest import REASON_COLUMN
@@ -97,6 +97,7 @@ def test_an_event_that_kills_a_later_view_is_left_out_of_it(
     bench.append({"id": "1"}, {"id": "2", "x": POISON}, {"id": "3"})
     assert deaths(bench) == 0
     monkeypatch.setattr(EntityState, "dump", deadly(Crash))
+    poison_merges(monkeypatch)
     bench.publish(FIRST)
     assert deaths(bench) <= 2 * DEATHS
     assert (bench.value(), bench.processor.stats()["accepted"]) == (2, 3)

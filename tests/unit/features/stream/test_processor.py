@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.features.stream_poison import poison_merges
 from tests.support.features.stream_processor import FIRST, NOW, OTHER, SOURCE, VIEW, Bench
 from tests.support.features.stream_processor import bench as bench
 from tondo.features.algebra.compiled import CompiledAggregation
@@ -173,6 +174,7 @@ def test_an_event_that_a_later_view_cannot_compute_stays_accepted(
     """It is in the lake already; the view's head has all the others."""
     bench.append({"id": "1"}, {"id": "2", "x": 666.0}, {"id": "3"})
     bench.processor.step()
+    poison_merges(monkeypatch)
     for name in names:
         monkeypatch.setattr(EntityState, name, poisoned(getattr(EntityState, name)))
     bench.publish(FIRST)

@@ -142,6 +142,8 @@ class SlowLog(MemoryLog):
         assert self.may.wait(30)
         if self.fails_with:
             raise self.fails_with.pop()
+        if {"by": "too long"} in rows:
+            raise BadInput("a row is too long")
         return super().append(partition, rows)
 
 
@@ -177,11 +179,11 @@ def test_a_row_that_cannot_be_written_refuses_no_other() -> None:
         threads.submit(appender.append, [{"by": 0}])
         assert log.entered.wait(30)
         good = threads.submit(appender.append, [{"by": 1}])
-        bad = threads.submit(appender.append, [{"by": object()}])
+        bad = threads.submit(appender.append, [{"by": "too long"}])
         wait_for(appender, 2)
         log.may.set()
         assert good.result() == 1
-        with pytest.raises(BadInput, match="cannot be written"):
+        with pytest.raises(BadInput, match="too long"):
             bad.result()
     assert [event.row["by"] for event in log.read(0, 0, 9)] == [0, 1]
 
