@@ -24,6 +24,7 @@ from tondo.features.system.deadline import NO_DEADLINE, current_deadline, set_de
 from tondo.serving.admission.admission import Admission, set_caller
 from tondo.serving.callers import CALLER, CALLER_HEADER, RAY_CALLER, represented_caller
 from tondo.serving.errors import Overloaded
+from tondo.serving.groups.admitted import AdmittedGroup, report_failed_group
 from tondo.serving.inputs.call import Call, RequestGroup, Response
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.models.desired import NotLoaded
@@ -98,36 +99,34 @@ class RequestHandler:
             or self.admission.is_costly(call.path, weight)
         ):
             return
-        start_ns, admitted, predictions = perf_counter_ns(), None, group.predictions
         requests = sorted(group.requests, key=_ARRIVAL)
         for request in requests:
             request.id = _request_id(request.headers)
+
+        def refuse(request: Call, error: Exception) -> None:
+            request.path, request.operation = call.path, call.operation
+            self.metrics.answered(call.operation.name, self.failed(request, error), 0)
+            group.send(request, to_response(error, request))
+
         try:
             self.check_key(call)
+            if self.runs_functions:
+                set_caller(call.headers)
             # Once a request is admitted, those that came after it have even more time.
-            for request in requests:
+            for number, request in enumerate(requests):
                 try:
                     admitted = self.admission.enter(call.path, request.headers, request.came)
                     admitted.check()
                 except (Overloaded, DeadlinePassed) as error:
-                    request.path, request.operation = call.path, call.operation
-                    self.metrics.answered(call.operation.name, self.failed(request, error), 0)
-                    group.refusals[request] = to_response(error, request)
+                    refuse(request, error)
                 else:
-                    call.tier, remaining = admitted.tier, requests[len(group.refusals) :]
-                    self.predictor.predict_together(call.arguments["model"], remaining, predictions)
+                    call.tier, about = admitted.tier, (self.predictor, self.metrics, admitted)
+                    AdmittedGroup(*about, call, group, refuse).predict(requests[number:])
                     break
         except Exception as error:  # alone, each gets its own error or fallback, or succeeds
-            self.metrics.count("tondo_failed_groups_total", reason=type(error).__name__)
-            if not isinstance(error, TondoError):
-                _log.error("grouped requests failed", exc_info=error, extra={"path": call.path})
+            report_failed_group(self.metrics, call, error)
         finally:
             set_deadline(NO_DEADLINE)
-        if admitted is not None:
-            admitted.end_group(len(predictions), start_ns)
-        latency_us = (perf_counter_ns() - start_ns) / 1_000
-        for _ in predictions:
-            self.metrics.answered(call.operation.name, 200, latency_us)
 
     async def handle(self, call: Call) -> Any:
         """Serves a fully received request, waiting for its models to load if necessary."""

@@ -18,28 +18,26 @@ from numpy.typing import NDArray
 
 from tondo.features.durations import HOUR
 from tondo.features.errors import NotFound, Unavailable
-from tondo.features.online.blocks import ServedBlock
+from tondo.features.online.blocks import BlockReader, ServedBlock
 from tondo.features.online.served import Served
 from tondo.features.system import fibers
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import current_deadline
-from tondo.serving.arms.evidence import has_finite_predictions
-from tondo.serving.arms.split import CURRENT_ARM, SHADOW, serving_name, strip_arm_suffix
+from tondo.serving.arms.split import CURRENT_ARM, SHADOW, strip_arm_suffix
 from tondo.serving.arms.trial import ActiveSplit
 from tondo.serving.callers import CALLER
 from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.errors import DidNotLoad, UnknownModel
 from tondo.serving.inference.tensor_use import TensorUse
 from tondo.serving.inputs.body import Request, read_k, read_request
-from tondo.serving.inputs.call import Call
 from tondo.serving.inputs.degradation import compute_degradation, has_no_features
 from tondo.serving.inputs.fields import suggest_names
 from tondo.serving.inputs.plan import RequestShape, provenance
-from tondo.serving.inputs.policy import NO_POLICIES, Policies, ServingPolicy
+from tondo.serving.inputs.policy import NO_POLICIES, Policies
 from tondo.serving.lease import Lease
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.models.cache import ModelCache, load_within_deadline
-from tondo.serving.models.chain import CHAIN, Chain, ChainPart, ChainRun
+from tondo.serving.models.chain import Chain, ChainPart, ChainRun
 from tondo.serving.models.desired import DesiredModel, NeedsThread, NotLoaded
 from tondo.serving.models.fallback import (
     FallbackPrediction,
@@ -52,7 +50,6 @@ from tondo.serving.models.fallback_counts import FallbackCounts
 from tondo.serving.models.forwarding import Forwarder
 from tondo.serving.models.model import (
     CONSTANT_ARM,
-    FeatureRowReader,
     HealthProbe,
     LoadedModel,
     Recommendation,
@@ -61,12 +58,6 @@ from tondo.serving.models.model import (
     with_arm,
 )
 from tondo.serving.models.suspension import ModelCircuitBreaker
-from tondo.serving.models.together import (
-    ParsedRequests,
-    parse_together,
-    read_together,
-    split_response,
-)
 from tondo.serving.monitoring.metrics import NullMetrics
 from tondo.serving.prediction_logs.buffer import NullPredictionLog
 from tondo.serving.prediction_logs.records import PredictionEntry
@@ -108,7 +99,7 @@ class OnlineFeatures:
     """A feature service that can be read without a model."""
 
     plan: RequestShape
-    reader: FeatureRowReader
+    reader: BlockReader
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,6 +148,7 @@ class Predictor:
         self._models = models
         self._retained_models: RetainedModels = {}
         self._loaded = NOTHING_LOADED
+        self._chains: dict[str, Chain] = {}
         self._circuit_breaker = ModelCircuitBreaker(clock, NO_POLICIES)
         self.policies: Policies = NO_POLICIES
         self.forwarder: Forwarder | None = None
@@ -178,7 +170,7 @@ class Predictor:
         old_models, new_models = self._loaded.models, loaded.models
         if self.forwarder is not None:
             self._forwarded_models = self.forwarder.select({*old_models, *new_models}, policies)
-        self._loaded, self.policies = loaded, policies
+        self._loaded, self.policies, self._chains = loaded, policies, {}
         self._circuit_breaker = self._circuit_breaker.with_policies(
             policies,
             lambda name: (
@@ -197,63 +189,77 @@ class Predictor:
         """
         loaded_state = self._loaded
         desired_model, trial = loaded_state.models.get(name), loaded_state.trials.get(name)
-        if desired_model is None and name not in loaded_state.refused:
-            policy = self.policies.get(name)
-            if policy is not None and policy.chain:
-                return self._predict_chain(policy, read_request(body), request_id)
+        if desired_model is None and (chain := self.chain(name)) is not None:
+            return self.snapshot()._predict_chain(chain, read_request(body), request_id)
         try:
-            desired_model = desired_model or self._served_version(
-                name
-            )  # raises the reason if it is not served
+            desired_model = desired_model or self._served_version(name)  # which raises the reason
             if trial is not None:
                 response = self._predict_with_trial(trial, desired_model, body, request_id, explain)
             else:
-                response = self._predict_with_model(name, desired_model, body, request_id, explain)
+                response = self._predict_with_model(desired_model, body, request_id, explain)
         except Exception as error:
-            policy, now = self.policies.get(name), self.clock.now()
-            fallback = predict_with_fallback(self.model, self._call_model, policy, body, error, now)
-            if fallback is None:
-                raise
-            self._count_fallback(name, fallback.scored)
-            return self._fallback_response(fallback, request_id, explain)
+            return self.fall_back(name, body, error, request_id, explain)
         self.fallback_counts.by_model[name] += 1
         return response
 
-    def _predict_chain(
-        self, policy: ServingPolicy, request: Request, request_id: str
+    def fall_back(
+        self, name: str, body: object, error: Exception, request_id: str, explain: Explain = False
     ) -> dict[str, object]:
-        """Runs a chain against a consistent snapshot of its models."""
-        chain = Chain.from_data(policy.chain or {})
-        snapshot = self._snapshot(self._loaded, self._retained_models, may_wait=self.may_wait)
+        """Returns the response of a failed model's fallback. Raises ``error`` if none applies."""
+        policy, now = self.policies.get(name), self.clock.now()
+        fallback = predict_with_fallback(self.model, self._call_model, policy, body, error, now)
+        if fallback is None:
+            try:
+                raise error
+            finally:
+                del error  # its traceback has this frame, and that cycle would keep the model
+        self._count_fallback(name, fallback.scored)
+        return self._fallback_response(fallback, request_id, explain)
+
+    def chain(self, name: str) -> Chain | None:
+        """Returns the chain that is served under a name, if any."""
+        loaded, chains = self._loaded, self._chains
+        if name in loaded.models or name in loaded.refused:
+            return None
+        if name not in chains and (policy := self.policies.get(name)) and policy.chain:
+            chains[name] = Chain.from_data(policy.chain, name)
+        return chains.get(name)
+
+    def begin_chain(self, chain: Chain, request: Request) -> ChainRun:
+        """Finds the parts first, so that a retry after NotLoaded logs no prediction twice."""
 
         def load_shape(part: ChainPart) -> RequestShape:
             try:
-                return snapshot.model(part.model).plan
+                return self.model(part.model).plan
             except UnknownModel as error:  # the chain exists, and so do its parts' deployments
-                message = f"a model in chain {policy.model!r} is not ready: {error.what}"
+                message = f"a model in chain {chain.version.family!r} is not ready: {error.what}"
                 hint = "Run tondo status to check the model's deployment."
                 raise Unavailable(message, hint) from None
 
-        # Parts are loaded first, so that a retry after NotLoaded logs no prediction twice.
-        run, start_ns = ChainRun(chain, request, load_shape), perf_counter_ns()
+        return ChainRun(chain, request, load_shape)
+
+    def _predict_chain(self, chain: Chain, request: Request, request_id: str) -> dict[str, object]:
+        run, start_ns = self.begin_chain(chain, request), perf_counter_ns()
         for part in chain.parts:
             indexes, part_request = run.build_part_request(part)
             if indexes:
-                part_request_id = f"{request_id}.{part.name}"
-                response = snapshot.predict(part.model, part_request, part_request_id)
+                response = self.predict(part.model, part_request, f"{request_id}.{part.name}")
                 run.note(part, indexes, response)
-        now, shape = self.clock.now(), run.shape(policy.model)
-        version = RespondingVersion(policy.model, 0, CHAIN)
-        query_time = shape.time(request, now)
+        return self.end_chain(run, request_id, start_ns)
+
+    def end_chain(self, run: ChainRun, request_id: str, start_ns: int) -> dict[str, object]:
+        """Logs the prediction of a chain whose parts have run, and returns the response."""
+        now, shape, version = self.clock.now(), run.shape(), run.chain.version
+        query_time = shape.time(run.request, now)
         score_result = ScoreResult(run.predictions(), run.served(query_time), run.degradation())
-        rows = [{**row.entities, **row.request} for row in request.rows]
+        rows = [{**row.entities, **row.request} for row in run.request.rows]
         names = [spec.name for spec in (*shape.keys, *shape.fields)]
         rows = [{name: row.get(name) for name in names} for row in rows]
         latency_us = (perf_counter_ns() - start_ns) // 1_000
         self._log.record(
             PredictionEntry(request_id, version, shape, rows, now, score_result, latency_us)
         )
-        response = _build_response(version, score_result, request_id)
+        response = build_response(version, score_result, request_id)
         return {**response, **run.response_times(), "parts": run.versions}
 
     def scores(
@@ -275,58 +281,9 @@ class Predictor:
             self._count_fallback(name, fallback)
         return fallback
 
-    def predict_together(
-        self, name: str, requests: Sequence[Call], responses: dict[Call, bytes]
-    ) -> None:
-        """Answers JSON requests in one pass for each arm, and adds them to ``responses``.
-
-        It never waits. Requests that are invalid, degraded or not cached are left for ``predict``,
-        as are all without a response if this raises.
-        """
-        loaded, now = self._loaded, self.clock.now()
-        if name in self._forwarded_models or name not in loaded.models:
-            return
-        current_model = self._get_ready_model(loaded.models[name])
-        if current_model.read_ready is None:
-            return
-        parsed = parse_together(current_model.plan, requests, now)
-        if (trial := loaded.trials.get(name)) is None:
-            responses |= self._score_together(name, loaded.models[name], current_model, parsed, now)
-            return
-        for arm, members in trial.assign_all(parsed.rows, current_model.unit_keys).items():
-            start_ns, desired = perf_counter_ns(), loaded.models[serving_name(name, arm)]
-            model, own = self._get_ready_model(desired), ParsedRequests(members, parsed.query_time)
-            if model.plan is not current_model.plan:
-                own = parse_together(model.plan, members, now)
-            responses |= (bodies := self._score_together(name, desired, model, own, now))
-            trial.count_answers(arm, len(bodies), perf_counter_ns() - start_ns)
-
-    def _score_together(
-        self,
-        name: str,
-        desired: DesiredModel,
-        model: LoadedModel,
-        requests: ParsedRequests,
-        now: int,
-    ) -> dict[Call, bytes]:
-        start_ns = perf_counter_ns()
-        rows, block = read_together(model.read_ready, requests) if model.read_ready else ([], None)
-        if block is None:
-            return {}
-        scored = self._circuit_breaker.call(desired.name, model.check, model.score_features, block)
-        version = with_arm(model.version, desired.arm)
-        response = _build_response(version, scored, "")
-        if name in self._loaded.trials and not has_finite_predictions(response):
-            return {}
-        bodies = split_response(response, requests)
-        sizes = [(request.id, len(own_rows)) for request, own_rows in requests.rows.items()]
-        latency_us = self._record_latency(desired.name, start_ns)
-        self._log.record(
-            PredictionEntry("", version, model.plan, rows, now, scored, latency_us, sizes)
-        )
-        self._count_states(block)
-        self.fallback_counts.by_model[name] += len(bodies)
-        return bodies
+    def score_block(self, name: str, model: LoadedModel, block: ServedBlock) -> ScoreResult:
+        """Scores features that have been read. Raises Unavailable while the model is suspended."""
+        return self._circuit_breaker.call(name, model.check, model.score_features, block)
 
     def _predict_with_trial(
         self,
@@ -337,7 +294,7 @@ class Predictor:
         explain: Explain,
     ) -> dict[str, object]:
         """Predicts with one arm of a split. The current version validates the body."""
-        request, model = read_request(body), self._get_ready_model(current_model)
+        request, model = read_request(body), self.ready_model(current_model)
         plan, _ = model.for_request(request.k)
         rows = plan.rows(request)
         plan.time(request, 0)
@@ -349,14 +306,13 @@ class Predictor:
                 CALLER.set(caller)
             subset = request if limit is None else request._replace(rows=request.rows[:limit])
             return self._predict_with_model(
-                arm, self._served_version(arm), subset, request_id, explain, plan
+                self._served_version(arm), subset, request_id, explain, plan
             )
 
         return trial.answer(rows, model.unit_keys, predict_arm)
 
     def _predict_with_model(
         self,
-        name: str,
         desired_model: DesiredModel,
         body: object,
         request_id: str,
@@ -365,7 +321,7 @@ class Predictor:
     ) -> dict[str, object]:
         """Predicts with one model version, from a body that may be ``meant_for`` another one."""
         start_ns = perf_counter_ns()
-        model, arm = self._get_ready_model(desired_model), desired_model.arm
+        model, name = self.ready_model(desired_model), desired_model.name
         shape, score = (
             model.for_request(read_k(body)) if model.recommender else (model.plan, model.score)
         )
@@ -376,41 +332,49 @@ class Predictor:
         score_result = self._circuit_breaker.call(name, model.check, score, rows, query_time)
         if type(score_result) is Recommendation:
             rows = score_result.pairs
-        if score_result.degradation.level and arm != SHADOW:
-            self._check_degradation(
-                name if arm == CURRENT_ARM else strip_arm_suffix(name), score_result
-            )
-        latency_us = self._record_latency(name, start_ns)
-        version = with_arm(model.version, arm)
-        if self._is_observed and rows:
-            self._log.record(
-                PredictionEntry(
-                    request_id, version, model.plan, rows, now, score_result, latency_us
-                )
-            )
-            if arm != SHADOW:
-                self._count_states(score_result.served)
+        version = self.record(desired_model, model, rows, now, score_result, start_ns, request_id)
         explain = explain and (explain is True or explain(model.plan))
-        if explain and arm != SHADOW:
+        if explain and desired_model.arm != SHADOW:
             self._count_read(model.plan, now)
-        response = _build_response(
+        response = build_response(
             version, score_result, request_id, model.plan if explain else None, query_time
         )
         if shape.grid or shape.forecast:
             response |= shape.response_times(rows, query_time)
         return response
 
+    def record(
+        self,
+        desired: DesiredModel,
+        model: LoadedModel,
+        rows: Sequence[dict[str, object]],
+        now: int,
+        scored: ScoreResult,
+        start_ns: int,
+        request_id: str,
+        requests: Sequence[tuple[str, int]] = (),
+    ) -> RespondingVersion:
+        """Logs and counts the result of a request, or of several ``requests`` (ids, row counts).
+
+        Raises CannotLog, and NoFeatures if the fallback must answer.
+        """
+        name, arm = desired.name, desired.arm
+        if scored.degradation.level and arm != SHADOW:
+            self._check_degradation(name if arm == CURRENT_ARM else strip_arm_suffix(name), scored)
+        latency_us, version = self._record_latency(name, start_ns), with_arm(model.version, arm)
+        if self._is_observed and rows:
+            about = request_id, version, model.plan, rows, now
+            self._log.record(PredictionEntry(*about, scored, latency_us, requests))
+            if arm != SHADOW:
+                self._count_states(scored.served)
+        return version
+
     def _count_read(self, plan: RequestShape, now: int) -> None:
         if self.reads is not None:
             next(self.reads.lookups(CALLER.get(), plan.service, plan.views, now // HOUR))
 
-    def _count_states(self, served_rows: Sequence[Served]) -> None:
-        rows = (
-            served_rows.states()
-            if type(served_rows) is ServedBlock
-            else [row.states for row in served_rows]
-        )
-        for states in rows:
+    def _count_states(self, block: ServedBlock) -> None:
+        for states in block.states():
             self._metrics.states(states)
 
     def _call_model[T](
@@ -453,7 +417,7 @@ class Predictor:
         explain = version.arm != CONSTANT_ARM and explain and (explain is True or explain(plan))
         if explain:
             self._count_read(plan, now)
-        response = _build_response(
+        response = build_response(
             version, score_result, request_id, plan if explain else None, fallback.q
         )
         if plan.grid or plan.forecast:
@@ -466,7 +430,7 @@ class Predictor:
         """Returns a service's online features for a request. Raises NotFound or BadInput."""
         service = self._get_service(name)
         rows, query_time = service.plan.read(body, now := self.clock.now())
-        served_rows = [*service.reader.read(rows, [query_time] * len(rows))]
+        served_rows = service.reader.read(rows, [query_time] * len(rows))
         feature_rows = [
             _build_feature_row(service.plan, row, query_time, explain) for row in served_rows
         ]
@@ -515,7 +479,7 @@ class Predictor:
                 f"version {version} of model {name!r} is not served",
                 f"Use version {desired_model.version}.",
             )
-        return self._get_ready_model(desired_model)
+        return self.ready_model(desired_model)
 
     def _served_version(self, name: str) -> DesiredModel:
         """Returns a model's serving version. Raises UnknownModel or DidNotLoad."""
@@ -532,7 +496,7 @@ class Predictor:
             f"model {name!r} is not served", suggest_names(name, list(loaded_state.models))
         )
 
-    def _get_ready_model(self, desired_model: DesiredModel) -> LoadedModel:
+    def ready_model(self, desired_model: DesiredModel) -> LoadedModel:
         """Returns a model that this thread can call. Raises NotLoaded or NeedsThread."""
         key = desired_model.key
         model = (
@@ -545,6 +509,17 @@ class Predictor:
         if model.kinds and not self.may_wait and desired_model.arm != SHADOW:
             raise NeedsThread(desired_model)
         return model
+
+    def loaded_model(self, desired_model: DesiredModel) -> LoadedModel | None:
+        """Like ``ready_model``, but returns None in place of NotLoaded and NeedsThread."""
+        try:
+            return self.ready_model(desired_model)
+        except NotLoaded:
+            return None
+
+    def is_forwarded(self, name: str) -> bool:
+        """Whether other replicas score a model."""
+        return name in self._forwarded_models
 
     def _get_retained_model(self, key: str) -> LoadedModel:
         model = self._retained_models[key]
@@ -595,6 +570,10 @@ class Predictor:
             loaded_state, {**self._retained_models, desired.key: model}, may_wait=self.may_wait
         )
 
+    def snapshot(self) -> Predictor:
+        """Returns a copy that keeps serving the current models, whatever is swapped in later."""
+        return self._snapshot(self._loaded, self._retained_models, may_wait=self.may_wait)
+
     def _snapshot(
         self, loaded_state: Loaded, models: RetainedModels, *, may_wait: bool
     ) -> Predictor:
@@ -619,7 +598,7 @@ class Predictor:
             raise NotFound(f"feature service {name!r} is not served", hint) from None
 
 
-def _build_response(
+def build_response(
     version: RespondingVersion,
     score_result: ScoreResult,
     request_id: str,

@@ -31,7 +31,6 @@ from tondo.examples.bench.load import (
     run_open_loop,
 )
 from tondo.examples.bench.report import Json
-from tondo.features.online.blocks import ServedBlock
 from tondo.serving.capacity.busy import BUSY_LOOP
 from tondo.serving.inputs.body import parse_json, read_request
 from tondo.serving.inputs.call import Call
@@ -139,11 +138,6 @@ async def _time_steps(
 ) -> dict[str, float]:
     now, plan = time.time_ns() // 1_000, model.plan
 
-    def prepare(rows: Sequence[Any]) -> Any:
-        if isinstance(rows, ServedBlock) and model.prepare_many is not None:
-            return model.prepare_many(rows)
-        return model.prepare([row.values for row in rows])
-
     requests = [read_request(parse_json(body)) for body in target.bodies]
     inputs = [(plan.rows(request), [request.at or now]) for request in requests]
     features = [model.reader.read(*read_args) for read_args in inputs]
@@ -152,9 +146,9 @@ async def _time_steps(
             lambda body: plan.read(parse_json(body), now), target.bodies
         ),
         "features": await _time_step(lambda read_args: model.reader.read(*read_args), inputs),
-        "matrix": await _time_step(prepare, features),
+        "matrix": await _time_step(model.matrix, features),
         "model": await _time_step(
-            lambda matrix: model.runtime.predict(matrix).tolist(), [*map(prepare, features)]
+            lambda matrix: model.runtime.predict(matrix).tolist(), [*map(model.matrix, features)]
         ),
     }
     handler_us = await _time_step(lambda body: _call_handler(app, target, body), target.bodies)

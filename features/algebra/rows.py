@@ -76,6 +76,16 @@ class ValueWriter:
             self._write(code << 4 | IS_OBJECT, len(self.objects))
             self.objects.append(value)
 
+    def add_all(self, values: list[Any], states: list[str]) -> None:
+        """Appends a row's values."""
+        for index, value in enumerate(values):
+            self.add(value, states[index])
+
+    def copy_range(self, data: bytes, start: i64, stop: i64, objects: Any) -> None:
+        """Appends consecutive ones of other packed values."""
+        for index in range(start, stop):
+            self.copy(data, index, objects)
+
     def copy(self, data: bytes, index: i64, objects: Any) -> None:
         """Appends one of other packed values."""
         tag: i64 = data[index * VALUE_BYTES]
@@ -154,6 +164,5 @@ def unpack_values(data: bytes, objects: list[Any]) -> list[Any]:
 def with_own_objects(data: bytes, objects: list[Any]) -> tuple[bytes, list[Any]]:
     """Returns a part of some packed values, with a list of only the objects that it uses."""
     out = ValueWriter()
-    for index in range(len(data) // VALUE_BYTES):
-        out.copy(data, index, objects)
+    out.copy_range(data, 0, len(data) // VALUE_BYTES, objects)
     return out.data(), out.objects

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from typing import Any, overload
+from bisect import bisect_right
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import accumulate
+from types import MappingProxyType
+from typing import Any, Protocol, overload
 
 import numpy as np
 from numpy.typing import NDArray
 
-from tondo.features.algebra.rows import STATES, unpack_values, with_own_objects
+from tondo.features.algebra.rows import STATES, ValueWriter, unpack_values, with_own_objects
 from tondo.features.online.block_matrix import BlockColumn, matrix_bytes
 from tondo.features.online.served import Position, Served
 
@@ -17,17 +20,20 @@ PACKED_VALUE = np.dtype([("tag", "u1"), ("bits", "<i8")])
 _PACKED_BYTES = PACKED_VALUE.itemsize
 _VALUE_TAGS = bytes(range(16))
 _STATE_OF_TAG = [state for state in STATES for _ in _VALUE_TAGS]
+_NO_PATCHES: Mapping[int, Served] = MappingProxyType({})
 
 Tiers = dict[str, tuple[str, int]]
 
 
 @dataclass(slots=True, eq=False)
 class ServedBlock(Sequence[Served]):
-    """The features served for rows as of ``at`` (UTC µs), with no errors or substitutes.
+    """The features served for rows as of ``at`` (UTC µs).
 
     Attributes:
         positions: For each row, the position of each of the ``roles``, or None for a null key.
         tiers: Returns the tiers of the row with a number, which is ``first`` for the first row.
+        patches: The rows that have an error, a substitute or another time, by their number.
+            ``data`` has their values too.
     """
 
     data: bytes
@@ -38,6 +44,34 @@ class ServedBlock(Sequence[Served]):
     at: int
     tiers: Callable[[int], Tiers]
     first: int = 0
+    patches: Mapping[int, Served] = _NO_PATCHES
+
+    @classmethod
+    def from_rows(cls, rows: Sequence[Served]) -> ServedBlock:
+        """Packs rows that were not read from a store."""
+        width = len(rows[0].values) if rows else 0
+        return cls(b"", [], [()] * len(rows), (), width, 0, lambda _: {}).patch(
+            dict(enumerate(rows))
+        )
+
+    @classmethod
+    def concatenate(cls, blocks: Sequence[ServedBlock]) -> ServedBlock:
+        """Joins the blocks that one reader has returned for the same query time."""
+        if len(blocks) == 1:
+            return blocks[0]
+        out, starts = ValueWriter(), [0, *accumulate(map(len, blocks))]
+        positions, patches = [], {}
+        for start, block in zip(starts, blocks, strict=False):
+            out.copy_range(block.data, 0, len(block) * block.width, block.objects)
+            positions += block.positions
+            patches |= {start + number: row for number, row in block.patches.items()}
+
+        def tiers(number: int) -> Tiers:
+            index = bisect_right(starts, number) - 1
+            return blocks[index].tiers(blocks[index].first + number - starts[index])
+
+        layout = blocks[0].roles, blocks[0].width, blocks[0].at
+        return cls(out.data(), out.objects, positions, *layout, tiers, patches=patches)
 
     def __len__(self) -> int:
         return len(self.positions)
@@ -51,14 +85,27 @@ class ServedBlock(Sequence[Served]):
     def __getitem__(self, rows: int | slice) -> Served | ServedBlock:
         numbers, stride = range(len(self.positions))[rows], self.width * _PACKED_BYTES
         if isinstance(numbers, int):
-            return self._build_row(numbers, self.data[numbers * stride : (numbers + 1) * stride])
+            return self.patches.get(numbers) or self._unpack_row(numbers)
         assert numbers.step == 1, "a block has consecutive rows"
         if len(numbers) == len(self.positions):
             return self
-        start, stop = numbers.start, numbers.stop
+        start, stop, patches = numbers.start, numbers.stop, self.patches
         data, objects = with_own_objects(self.data[start * stride : stop * stride], self.objects)
         layout = self.roles, self.width, self.at, self.tiers, self.first + start
-        return ServedBlock(data, objects, self.positions[start:stop], *layout)
+        patches = patches and {n - start: patches[n] for n in numbers if n in patches}
+        return ServedBlock(data, objects, self.positions[start:stop], *layout, patches)
+
+    def patch(self, rows: Mapping[int, Served]) -> ServedBlock:
+        """Returns a block in which these rows replace those with the same numbers."""
+        if not rows:
+            return self
+        out, start, width = ValueWriter(), 0, self.width
+        for number in sorted(rows):
+            out.copy_range(self.data, start * width, number * width, self.objects)
+            out.add_all(rows[number].values, rows[number].states)
+            start = number + 1
+        out.copy_range(self.data, start * width, len(self) * width, self.objects)
+        return replace(self, data=out.data(), objects=out.objects, patches={**self.patches, **rows})
 
     def values(self) -> list[list[Any]]:
         """Returns the values of each row."""
@@ -82,7 +129,9 @@ class ServedBlock(Sequence[Served]):
             groups.append([_STATE_OF_TAG[tag]] * others.count(tag))
         return groups
 
-    def _build_row(self, number: int, data: bytes) -> Served:
+    def _unpack_row(self, number: int) -> Served:
+        stride = self.width * _PACKED_BYTES
+        data = self.data[number * stride : (number + 1) * stride]
         positions = zip(self.roles, self.positions[number], strict=True)
         return Served(
             unpack_values(data, self.objects),
@@ -91,5 +140,19 @@ class ServedBlock(Sequence[Served]):
             {role: position for role, position in positions if position is not None},
             self.at,
             self.tiers(self.first + number),
-            is_plain=True,
         )
+
+
+NO_ROWS = ServedBlock.from_rows([])
+
+
+class BlockReader(Protocol):
+    """Reads the features of many rows at once. Times are in UTC µs."""
+
+    def read(self, rows: Sequence[dict[str, Any]], q: Sequence[int]) -> ServedBlock:
+        """Returns each row's features as of its time in ``q``."""
+        ...
+
+    def read_ready(self, rows: list[Any], query_time: int) -> ServedBlock | Collection[int]:
+        """Returns the rows' features, or the numbers of those that need ``read``. Never waits."""
+        ...

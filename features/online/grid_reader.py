@@ -5,16 +5,18 @@ Cells cannot forget events, so a view that is newer than that time has a second 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.batch.timeline import format_time
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import FOREVER
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.freshness import Freshness
-from tondo.features.online.reader import MIN_IDLE_TIME_US, FeatureReader, RowEntries
+from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.derived import Row
-from tondo.features.online.reads.entries import CachedEntity
+from tondo.features.online.reads.entries import CachedEntity, Loaded, Lookup, entry_of
+from tondo.features.online.reads.outage import MIN_IDLE_TIME_US
 from tondo.features.online.reads.staleness import LatestFreshness, StaleMarker
 from tondo.features.online.scanning import watermark
 from tondo.features.online.served import Served
@@ -71,17 +73,15 @@ class GridReader(FeatureReader):
         self._marker, self._delay = StaleMarker(plan), plan.delay
         self._freshness = freshness or LatestFreshness(Freshness())
         self._copy_ids = [view_id(each.view, plan.grid) for each in plan.views]
+        self._has_doubts = True
 
-    def read(self, rows: Sequence[Row], q: Sequence[int]) -> Sequence[Served]:
-        return super().read(rows, [*map(self._floor, q)])
+    def read(
+        self, rows: Sequence[Row], q: Sequence[int], runner: FunctionRunner | None = None
+    ) -> ServedBlock:
+        return super().read(rows, [*map(self._floor, q)], runner)
 
-    def read_ready(self, rows: list[Row], query_time: int) -> Collection[int]:
-        return range(len(rows))
-
-    def read_with_functions(
-        self, rows: Sequence[Row], q: Sequence[int], runner: FunctionRunner
-    ) -> Sequence[Served]:
-        return super().read_with_functions(rows, [*map(self._floor, q)], runner)
+    def read_ready(self, rows: list[Row], query_time: int) -> ServedBlock | Collection[int]:
+        return super().read_ready(rows, self._floor(query_time))
 
     def _floor(self, time: int) -> int:
         times = self._times
@@ -90,23 +90,24 @@ class GridReader(FeatureReader):
             self.clear_cache()  # the other copy may now be the better one
         return times[1]
 
-    def _gather(self, *arguments: Any, **options: Any) -> None:
-        """Leaves all rows to ``_build_result``."""
+    def _doubtful_rows(self, lookups: list[Lookup], times: list[int]) -> Iterable[int]:
+        yield from super()._doubtful_rows(lookups, times)
+        for place, lookup in enumerate(lookups):
+            number, index = divmod(place, len(self._views))
+            if self._lacks_events(index, entry_of(lookup), times[number]):
+                yield number
 
-    def _build_result(self, row: Row, query_time: int, now: int, entries: RowEntries) -> Served:
-        result = super()._build_result(row, query_time, now, entries)
-        for index, (entry, _) in enumerate(entries):
-            if (
-                entry
-                and entry.coverage.is_published
-                and self._lacks_events(index, entry, query_time)
-            ):
-                role = self._roles[index]
+    def _mark(self, served: Served, row: Row, entities: list[Loaded], query_time: int) -> Served:
+        served = super()._mark(served, row, entities, query_time)
+        for index, (role, loaded) in enumerate(zip(self._roles, entities, strict=True)):
+            if self._lacks_events(index, loaded.entry, query_time):
                 reason = f"view {role} may lack events from before {format_time(query_time)}"
-                result = self._marker.mark(result, [role], reason)
-        return result
+                served = self._marker.mark(served, [role], reason)
+        return served
 
-    def _lacks_events(self, index: int, entry: CachedEntity, grid_time: int) -> bool:
+    def _lacks_events(self, index: int, entry: CachedEntity | None, grid_time: int) -> bool:
+        if entry is None or not entry.coverage.is_published:
+            return False
         needed_until, position = grid_time - self._delay, entry.coverage.position
         if position.offsets:  # a quiet stream reports only now and then, and a replay never
             is_stalled = (

@@ -36,7 +36,6 @@ class Served:
         positions: Each view's position, by role.
         at: The query time (UTC µs), advanced past the newest head event if necessary.
         tiers: The cache or store that served each role, and the data's age in µs.
-        is_plain: True guarantees that no value failed or was substituted. False means unknown.
         is_overdue: Whether an expired cache entry stood in for a store that did not respond.
         reason: Why values are stale or skewed.
     """
@@ -46,7 +45,11 @@ class Served:
     substitutes: list[str]
     positions: Mapping[str, Position]
     at: int = 0
-    tiers: Mapping[str, tuple[str, int]] = field(default_factory=dict)
-    is_plain: bool = False
+    tiers: dict[str, tuple[str, int]] = field(default_factory=dict)
     is_overdue: bool = False
     reason: str = ""
+
+    @property
+    def is_degraded(self) -> bool:
+        """Whether any value has failed or was substituted."""
+        return "error" in self.states or self.substitutes.count("none") < len(self.substitutes)

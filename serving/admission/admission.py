@@ -106,8 +106,12 @@ class Admitted(Deadline):
         if exc_type is None:
             self._count_answers(1)
 
-    def end_group(self, count: int, start_ns: int) -> None:
-        """Takes the place of ``with`` for requests that were answered together, without a pause."""
+    def count_in_flight(self, change: int) -> None:
+        """Adds to the unfinished requests, for a group that this one stands for."""
+        self._admission.in_flight += change
+
+    def record_group(self, count: int, start_ns: int) -> int:
+        """Records a group's work until now, and ``count`` answers. Returns the time (ns)."""
         lane, admission, end_ns = self._lane, self._admission, perf_counter_ns()
         BUSY_LOOP.record_work(start_ns, end_ns)
         took_us = (end_ns - start_ns) // 1_000
@@ -117,6 +121,7 @@ class Admitted(Deadline):
             admission.spent(lane, took_us)
         if count:
             self._count_answers(count)
+        return end_ns
 
     def _count_answers(self, count: int) -> None:
         outcomes, latency_us = self._lane.outcomes, self._clock.now() - self._arrived_at

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -21,7 +21,6 @@ from tondo.serving.arms.evidence import (
 from tondo.serving.arms.split import CURRENT_ARM, SHADOW, Assignment, Split, serving_name
 from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.errors import ModelQueueFull
-from tondo.serving.inputs.call import Call
 from tondo.serving.models.desired import DesiredModel, NeedsThread, NotLoaded
 
 _PAUSE_FACTOR = 49
@@ -137,20 +136,20 @@ class ActiveSplit:
             if self.split.shadowed:  # also if the new version is meant to fix the current one
                 self._throttle.try_submit(partial(self._score_shadow, ask, baseline))
 
-    def assign_all(
-        self, requests: Mapping[Call, list[Any]], keys: Sequence[str]
-    ) -> dict[str, dict[Call, list[Any]]]:
+    def assign_all[R](
+        self, requests: Mapping[R, list[Any]], keys: Sequence[str]
+    ) -> dict[str, dict[R, list[Any]]]:
         """Divides requests by arm. Leaves one for ``answer`` if a shadow needs it."""
-        arms: dict[str, dict[Call, list[Any]]] = {CURRENT_ARM: {}}  # first, since others may fail
+        arms: dict[str, dict[R, list[Any]]] = {CURRENT_ARM: {}}  # first, since others may fail
         start = 1 if self.split.shadowed and self._throttle.is_free else 0
         for request, rows in islice(requests.items(), start, None):
             arms.setdefault(self._assignment.assign_arm(rows, keys), {})[request] = rows
         return arms
 
-    def count_answers(self, arm: str, count: int, took_ns: int) -> None:
-        """Counts requests that an arm answered together, with finite scores and no degradation."""
-        if count:
-            self._evidence.count(arm, count, took_ns)
+    def count_answers(self, arm: str, responses: Collection[JsonResponse], took_ns: int) -> None:
+        """Counts requests that an arm answered together, with finite scores."""
+        tally = self._evidence.count(arm, len(responses), took_ns)
+        tally.degraded += sum(each["degradation"]["level"] > 0 for each in responses)
 
     def data(self) -> dict[str, Any]:
         """Returns the current stage's statistics as JSON data."""

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from time import monotonic
+from typing import Any
 
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.function_calls import CallBatch, Failures
-from tondo.features.online.served import Served
 from tondo.serving.functions.failure_log import WINDOW_S, FailureLog
 from tondo.serving.functions.host import FunctionHost
 
@@ -29,9 +30,13 @@ class FunctionReader:
         self._functions = {function: host.get(function) for function in reader.functions}
         self._failure_log = FailureLog(resource)
 
-    def read(self, rows: Sequence[dict[str, object]], q: Sequence[int]) -> Sequence[Served]:
+    def read(self, rows: Sequence[dict[str, object]], q: Sequence[int]) -> ServedBlock:
         """Returns each row's features as of its timestamp in ``q`` (UTC µs)."""
-        return self._reader.read_with_functions(rows, q, self)
+        return self._reader.read(rows, q, self)
+
+    def read_ready(self, rows: list[Any], query_time: int) -> ServedBlock | Collection[int]:
+        """Like ``FeatureReader.read_ready``."""
+        return self._reader.read_ready(rows, query_time)
 
     def submit(self, batch: CallBatch) -> None:
         """Queues a request's calls of one function."""

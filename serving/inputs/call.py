@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from urllib.parse import quote
+
+import orjson
 
 from tondo.serving.inputs.json_limits import check_json_depth
 
@@ -15,6 +17,7 @@ if TYPE_CHECKING:
     from tondo.serving.predictor import Predictor
 
 JSON_MEDIA_TYPE = b"application/json"
+JSON_OPTIONS = orjson.OPT_NON_STR_KEYS | orjson.OPT_SERIALIZE_NUMPY
 Headers = Sequence[tuple[bytes, bytes]]
 Response = tuple[int, Headers, bytes]
 """Status, headers and body."""
@@ -45,16 +48,29 @@ UNKNOWN_OPERATION = ServedOperation("other", is_cheap=True)
 """The placeholder operation for unknown paths and methods."""
 
 
-@dataclass(slots=True, eq=False)
-class RequestGroup:
-    """Requests for one path whose headers mean the same, and what became of them.
+class RequestGroup(Protocol):
+    """The connections of requests for one path whose headers mean the same.
 
-    A request that has neither a prediction nor a refusal must be served alone.
+    A request is served alone unless it is answered or claimed before the handler returns.
     """
 
     requests: list[Call]
-    predictions: dict[Call, bytes] = field(default_factory=dict)
-    refusals: dict[Call, Response] = field(default_factory=dict)
+
+    def claim(self, requests: Iterable[Call]) -> None:
+        """Keeps requests waiting until they are answered or left."""
+        ...
+
+    def send_predictions(self, bodies: Mapping[Call, bytes]) -> None:
+        """Answers requests with their JSON."""
+        ...
+
+    def send(self, request: Call, response: Response) -> None:
+        """Answers one request."""
+        ...
+
+    def leave(self, requests: Iterable[Call]) -> None:
+        """Serves claimed requests one by one."""
+        ...
 
 
 @dataclass(slots=True, eq=False)

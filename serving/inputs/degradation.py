@@ -67,11 +67,11 @@ class Degradation:
 NO_DEGRADATION = Degradation()
 
 
-def compute_degradation(outputs: Sequence[str], rows: Sequence[Served]) -> Degradation:
+def compute_degradation(outputs: Sequence[str], block: ServedBlock) -> Degradation:
     """Returns a response's degradation, using the worst row for each feature."""
-    if isinstance(rows, ServedBlock):
+    if not block.patches:
         return NO_DEGRADATION
-    degraded_rows = [row for row in rows if not row.is_plain and _is_degraded(row)]
+    degraded_rows = [row for _, row in sorted(block.patches.items()) if row.is_degraded]
     if not degraded_rows:
         return NO_DEGRADATION
     features: dict[str, str] = {}
@@ -97,10 +97,6 @@ def has_no_features(rows: Sequence[Served]) -> bool:
 
 def _has_unfilled_error(row: Served) -> bool:
     return ("error", "none") in zip(row.states, row.substitutes, strict=True)
-
-
-def _is_degraded(row: Served) -> bool:
-    return "error" in row.states or row.substitutes.count("none") != len(row.substitutes)
 
 
 def _collect_problems(outputs: Sequence[str], row: Served, features: dict[str, str]) -> None:

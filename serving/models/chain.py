@@ -7,15 +7,18 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from tondo.features.errors import BadInput, Unavailable
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.served import Served
 from tondo.serving.inputs.body import Request, Row
 from tondo.serving.inputs.degradation import Degradation
 from tondo.serving.inputs.fields import Field, suggest_names
 from tondo.serving.inputs.plan import RequestShape
+from tondo.serving.models.model import RespondingVersion
 from tondo.serving.results import AnsweringModel, PredictionDegradation
 
 CHAIN = "chain"
 """The arm reported for a chain's predictions."""
+_UNNAMED = RespondingVersion("", 0, CHAIN)
 BOOLEAN_WORDS = {"yes": True, "on": True, "no": False, "off": False}
 """Condition strings that also match a boolean, as in YAML 1.1."""
 
@@ -82,16 +85,20 @@ def matches(value: Any, condition: Sequence[Any]) -> bool:
 class Chain:
     """An ordered list of parts. A row's prediction comes from the last part that ran for it.
 
-    With ``weights``, it is the weighted mean of these parts.
+    With ``weights``, it is the weighted mean of these parts. The log writes a file for each object
+    of ``version`` and of ``shapes``, so they are reused.
     """
 
     parts: tuple[ChainPart, ...]
     weights: Mapping[str, float]
+    version: RespondingVersion = _UNNAMED
+    shapes: dict[object, tuple[RequestShape, object]] = field(default_factory=dict, compare=False)
 
     @classmethod
-    def from_data(cls, data: Mapping[str, Any]) -> Chain:
+    def from_data(cls, data: Mapping[str, Any], name: str = "") -> Chain:
         """Builds a chain from its serialized resource."""
-        return cls(tuple(map(_parse_part, data["parts"])), data["weights"])
+        version = RespondingVersion(name, 0, CHAIN)
+        return cls(tuple(map(_parse_part, data["parts"])), data["weights"], version)
 
 
 @dataclass(slots=True)
@@ -195,13 +202,19 @@ class ChainRun:
         reasons = (each.get("reason") for each in self.degradations.values() if each["level"] < 4)
         return Degradation(level, features, reason=next(filter(None, reasons), ""))
 
-    def shape(self, name: str) -> RequestShape:
+    def shape(self) -> RequestShape:
         """Returns the combined request shape. The parts' outputs are logged as features."""
+        key = *self.shapes, *map(id, self.shapes.values())
+        if key not in self.chain.shapes:  # with the parts' shapes, so that their ids stay in use
+            self.chain.shapes[key] = self._combine_shapes(), [*self.shapes.values()]
+        return self.chain.shapes[key][0]
+
+    def _combine_shapes(self) -> RequestShape:
         keys = {spec.name: spec for shape in self.shapes.values() for spec in shape.keys}
         fields = tuple(spec for name, spec in self._fields().items() if name not in keys)
         outputs = [(part.name, f"{part.name}_version") for part in self.chain.parts]
         return RequestShape(
-            service=name,
+            service=self.chain.version.family,
             keys=tuple(keys.values()),
             fields=fields,
             outputs=tuple(output for pair in outputs for output in pair),
@@ -211,9 +224,9 @@ class ChainRun:
             replay=any(shape.replay for shape in self.shapes.values()),
         )
 
-    def served(self, q: int) -> list[Served]:
+    def served(self, q: int) -> ServedBlock:
         """Returns each part's output and version as feature values for the log."""
-        return [self._to_feature_row(outputs, q) for outputs in self.answers]
+        return ServedBlock.from_rows([self._to_feature_row(each, q) for each in self.answers])
 
     def _to_feature_row(self, outputs: Mapping[str, Any], query_time: int) -> Served:
         values: list[Any] = []

@@ -10,6 +10,7 @@ from functools import lru_cache, partial
 import orjson
 
 from tondo.features.errors import BadInput, DeadlinePassed, Unavailable
+from tondo.features.online.blocks import NO_ROWS, ServedBlock
 from tondo.features.online.served import Served
 from tondo.features.system.deadline import current_deadline
 from tondo.serving.errors import (
@@ -169,13 +170,15 @@ def _constant_prediction(
         rows, query_time = plan.read(request, now)
     width = len(plan.outputs)
     served = Served([None] * width, ["error"] * width, ["none"] * width, {}, query_time)
-    result = replace(_constant_result(policy, reason, len(rows)), served=[served] * len(rows))
+    block = ServedBlock.from_rows([served] * len(rows))
+    result = replace(_constant_result(policy, reason, len(rows)), served=block)
     version = _constant_version(policy.family or policy.model)
     return FallbackPrediction(version, result, plan, rows, query_time)
 
 
 def _constant_result(policy: ServingPolicy, reason: str, count: int) -> ScoreResult:
-    return ScoreResult([policy.constant] * count, [], Degradation(4, {}, CONSTANT_FALLBACK, reason))
+    degradation = Degradation(4, {}, CONSTANT_FALLBACK, reason)
+    return ScoreResult([policy.constant] * count, NO_ROWS, degradation)
 
 
 def _unchecked_rows(request: Request) -> tuple[RequestShape, list[dict[str, object]]]:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.online.blocks import BlockReader
 from tondo.features.online.grid_reader import GridReader
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.cache import CacheBudget
@@ -26,7 +27,6 @@ from tondo.serving.models.batch_profile import with_batching
 from tondo.serving.models.desired import DesiredModel
 from tondo.serving.models.indexes import NodeIndexes
 from tondo.serving.models.model import (
-    FeatureRowReader,
     LoadedModel,
     RespondingVersion,
     no_op_monitor,
@@ -146,7 +146,6 @@ class ReplicaLoader:
         sample = package.warm(runtime)
         shape, reader = self._get_online_features(package.plan)
         manifest = package.manifest
-        shares_calls = manifest.parity.served in _TREE_RUNTIMES and not shape.forecast
         loaded_model = LoadedModel(
             RespondingVersion(manifest.family, desired.version, answers=manifest.answer.dtype),
             desired.digest,
@@ -163,19 +162,17 @@ class ReplicaLoader:
             kinds=column_kinds(package.plan, manifest.columns) if package.has_own_code else {},
             trouble=runtime.health_warning,
             check=partial(runtime.check, sample),
-            read_ready=reader.read_ready if shares_calls else None,
+            shares_calls=manifest.parity.served in _TREE_RUNTIMES,
+            calls_functions=bool(reader.functions),
             checks_scores=True,
             conversions=conversions_by_input(manifest.columns),
             gpu_refusal=gpu_refusal,
             dtype=matrix_dtype(manifest.columns),
         )
         if functions := self._with_functions(reader, f"ModelFamily/{manifest.family}"):
-            loaded_model = _load_functions(
-                replace(loaded_model, reader=functions, read_ready=None), functions
-            )
+            loaded_model = _load_functions(replace(loaded_model, reader=functions), functions)
         if checked := self._with_check(package.plan, loaded_model.reader, desired.digest):
-            read_ready = loaded_model.read_ready and checked.read_ready
-            loaded_model = replace(loaded_model, reader=checked, read_ready=read_ready)
+            loaded_model = replace(loaded_model, reader=checked)
         if manifest.candidates is None:
             return loaded_model
         return self._with_recommender(loaded_model, package, manifest.candidates)
@@ -196,7 +193,7 @@ class ReplicaLoader:
     def _with_recommender(
         self, model: LoadedModel, package: Package, plan: CandidatePlan
     ) -> LoadedModel:
-        layout, readers = PairLayout(plan, package.plan), list[FeatureRowReader]()
+        layout, readers = PairLayout(plan, package.plan), list[BlockReader]()
         plans = query_plan(plan), layout.plan
         for service, reader in zip(plans, self._candidate_readers(*plans), strict=True):
             if functions := self._with_functions(reader, f"ModelFamily/{model.version.family}"):
@@ -262,7 +259,7 @@ class ReplicaLoader:
         return FunctionReader(reader, self._function_host, resource, lambda: bool(self._mask))
 
     def _with_check(
-        self, plan: ServicePlan, reader: FeatureRowReader, digest: str = ""
+        self, plan: ServicePlan, reader: BlockReader, digest: str = ""
     ) -> FreshnessCheck | None:
         """Makes a reader report stale values. Returns None if there can be none."""
         if self.freshness is None or not plan.views:

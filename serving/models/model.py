@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Protocol
@@ -10,12 +10,11 @@ from typing import TYPE_CHECKING, Any, Protocol
 import numpy as np
 from numpy.typing import NDArray
 
-from tondo.features.online.blocks import ServedBlock
-from tondo.features.online.served import Served
+from tondo.features.online.blocks import BlockReader, ServedBlock
 from tondo.features.system.deadline import current_deadline
 from tondo.features.values.dtypes import DType
 from tondo.serving.arms.split import CURRENT_ARM
-from tondo.serving.inputs.degradation import NO_DEGRADATION, Degradation, compute_degradation
+from tondo.serving.inputs.degradation import Degradation, compute_degradation
 from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.monitoring.input_counts import InputObserver
 from tondo.serving.results import AnsweringModel
@@ -33,18 +32,8 @@ CONSTANT_ARM = "fallback"
 _SMALL_REQUEST_ROWS = 32
 """Requests with at most this many rows are fast enough to skip the deadline check."""
 MatrixBuilder = Callable[[Sequence[Sequence[object]]], NDArray[np.float32]]
-ReadyReader = Callable[[list[Any], int], ServedBlock | Collection[int]]
-"""See ``FeatureReader.read_ready``."""
 HealthProbe = Callable[[], float]
 """A health check that scores a known-good row and returns the duration in seconds."""
-
-
-class FeatureRowReader(Protocol):
-    """Reads the features of many rows at once."""
-
-    def read(self, rows: Sequence[dict[str, object]], q: Sequence[int]) -> Sequence[Served]:
-        """Returns each row's features as of its timestamp in ``q`` (UTC µs)."""
-        ...
 
 
 class MatrixScorer(Protocol):
@@ -90,7 +79,7 @@ class ScoreResult:
     """
 
     predictions: list[Any]
-    served: Sequence[Served]
+    served: ServedBlock
     degradation: Degradation
     classes: Sequence[str | None] = ()
 
@@ -125,7 +114,7 @@ class LoadedModel:
     version: RespondingVersion
     digest: str
     plan: RequestShape
-    reader: FeatureRowReader
+    reader: BlockReader
     prepare: MatrixBuilder
     runtime: MatrixScorer
     columns: tuple[str, ...] = ()
@@ -137,8 +126,9 @@ class LoadedModel:
     kinds: Mapping[str, str] = field(default_factory=dict)
     trouble: Callable[[], str] = str
     check: HealthProbe | None = None
-    read_ready: ReadyReader | None = None
-    """Set if requests can share a call: it never waits, and no row affects another's score."""
+    shares_calls: bool = False
+    """Whether requests can share a call: it is short, and no row affects another's score."""
+    calls_functions: bool = False
     checks_scores: bool = False
     """Whether a request fails if a probability is NaN, not in [0, 1], or classes do not add up."""
     conversions: Mapping[str, Conversion] = field(default_factory=dict)
@@ -182,16 +172,22 @@ class LoadedModel:
             current_deadline().check()
         return self.score_features(feature_rows)
 
-    def score_features(self, served: Sequence[Served]) -> ScoreResult:
+    def score_features(self, served: ServedBlock) -> ScoreResult:
         """Scores rows whose features have been read."""
-        if type(served) is ServedBlock and self.prepare_many is not None:
-            scores, degradation = self.predict(self.prepare_many(served)), NO_DEGRADATION
-        else:
-            scores = self.predict(self.prepare([row.values for row in served]))
-            degradation = compute_degradation(self.plan.outputs, served)
+        scores = self.predict(self.matrix(served))
+        degradation, answer = compute_degradation(self.plan.outputs, served), self.answer
         if scores.ndim == 1:
             return ScoreResult(scores.tolist(), served, degradation)
-        answer = self.answer
         return ScoreResult(
             answer.to_json(scores), served, degradation, answer.predicted_classes(scores)
         )
+
+    def matrix(self, served: ServedBlock) -> NDArray[np.float32]:
+        """Returns the model's input for some features."""
+        return self.prepare_many(served) if self.prepare_many else self.prepare(served.values())
+
+    def part_of(self, scored: ScoreResult, rows: slice) -> ScoreResult:
+        """Returns the result that some of the rows would have had by themselves."""
+        served = scored.served[rows]
+        degradation = compute_degradation(self.plan.outputs, served)
+        return ScoreResult(scored.predictions[rows], served, degradation, scored.classes[rows])

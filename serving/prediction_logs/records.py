@@ -3,8 +3,8 @@
 Building columns would compete with requests for the GIL, so the replica only packs records. A batch
 is a MessagePack stream: a ``BatchOrigin`` header followed by the records.
 
-A record's features are a block. Degraded ones are a list of rows, in which all-``value`` states and
-all-``none`` substitutes are null.
+A record's features are a block. A block's patched rows have records of their own, with a list of
+rows in which all-``value`` states and all-``none`` substitutes are null.
 
 The caller is an extra item in a record's first row. Earlier releases ignore it there, so they can
 still write the batches of newer replicas and followers.
@@ -16,6 +16,7 @@ import hashlib
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import astuple, dataclass, field, replace
+from itertools import pairwise
 from typing import Any
 
 import msgpack
@@ -162,11 +163,14 @@ def feature_columns(schema: pa.Schema) -> list[str]:
 
 def pack_entry(entry: PredictionEntry) -> bytes:
     """Serializes an entry, splitting a large one into several records."""
-    if len(entry.rows) <= _MAX_RECORD_ROWS:
-        return _pack_record(entry, 0)
-    return b"".join(
-        _pack_record(entry, start) for start in range(0, len(entry.rows), _MAX_RECORD_ROWS)
-    )
+    count, patches = len(entry.rows), entry.scored.served.patches
+    if count <= _MAX_RECORD_ROWS and not patches:
+        return _pack_record(entry, 0, count)
+    starts = {*range(0, count, _MAX_RECORD_ROWS)}
+    starts.update(number for number in patches if number - 1 not in patches)
+    starts.update(number + 1 for number in patches if number + 1 not in patches)
+    runs = pairwise(sorted({*starts, count}))
+    return b"".join(_pack_record(entry, start, stop - start) for start, stop in runs)
 
 
 def pack_selected_rows(entry: PredictionEntry, indexes: Iterable[int]) -> bytes:
@@ -195,15 +199,17 @@ def split_batch(payload: bytes, max_bytes: int) -> list[bytes]:
     return batches
 
 
-def _pack_record(entry: PredictionEntry, start: int, count: int = _MAX_RECORD_ROWS) -> bytes:
+def _pack_record(entry: PredictionEntry, start: int, count: int) -> bytes:
     rows, scored = entry.rows, entry.scored
     scores, served, degradation = scored.predictions, scored.served, scored.degradation
     chunk = slice(start, start + count)
     if len(rows) > count:
         rows, scores, served = rows[chunk], scores[chunk], served[chunk]
-    features = _encode_block(served) if type(served) is ServedBlock else [*map(_encode_row, served)]
+    features = [*map(_encode_row, served)] if served.patches else _encode_block(served)
     names: Iterable[object] = entry.request_id, start
-    if len(entry.requests) == len(entry.rows):
+    if len(entry.requests) == 1:
+        names = entry.requests[0][0], start
+    elif len(entry.requests) == len(entry.rows):
         names = [name for name, _ in entry.requests[chunk]], [0] * len(rows)
     elif entry.requests:
         pairs = [(name, number) for name, size in entry.requests for number in range(size)]
@@ -225,7 +231,7 @@ def _encode_block(block: ServedBlock) -> tuple[object, ...]:
 
 
 def _encode_row(row: Served) -> tuple[object, ...]:
-    substitutes = None if row.is_plain else row.substitutes
+    substitutes = row.substitutes if row.is_degraded else None
     return row.at, row.values, _non_default_states(row.states), substitutes, row.positions
 
 

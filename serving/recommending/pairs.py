@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -40,7 +39,7 @@ class PairLayout:
         self._types = output_types(candidates.filter_plan)
         self._condition = compile_masked(candidates.condition, self._types)
 
-    def check(self, served: Sequence[Served]) -> tuple[Ints, bool]:
+    def check(self, served: ServedBlock) -> tuple[Ints, bool]:
         """Returns the rows that meet the condition, and whether it was unknown for any other."""
         columns = {
             name: _column(served, index, dtype)
@@ -51,26 +50,25 @@ class PairLayout:
         is_kept = result.values & ~(result.nulls | result.errors)
         return is_kept.nonzero()[0], bool(np.count_nonzero(result.errors))
 
-    def ranker_rows(self, served: Sequence[Served], numbers: Ints) -> Sequence[Served]:
+    def ranker_rows(self, served: ServedBlock, numbers: Ints) -> ServedBlock:
         """Returns these rows as the ranker's own reader would have."""
         rows, width, roles = numbers.tolist(), self._width, self._roles
-        if type(served) is not ServedBlock:
-            return [self._ranker_row(served[row]) for row in rows]
         data, objects = _bytes(served).take(numbers, 0)[:, :width].tobytes(), served.objects
         if objects:  # those of other rows must not reach the log
             data, objects = with_own_objects(data, objects)
         positions = [*map(served.positions.__getitem__, rows)]
         if roles != served.roles:
             positions = [each[: len(roles)] for each in positions]
-        return ServedBlock(
-            data, objects, positions, roles, width, served.at, lambda n: served.tiers(rows[n])
-        )
+        layout = roles, width, served.at, lambda number: served.tiers(rows[number])
+        degraded = enumerate(map(served.patches.get, rows) if served.patches else ())
+        patches = {number: self._ranker_row(row) for number, row in degraded if row is not None}
+        return ServedBlock(data, objects, positions, *layout, patches=patches)
 
     def _ranker_row(self, row: Served) -> Served:
         width = self._width
         positions = {role: each for role, each in row.positions.items() if role in self._roles}
         features = row.values[:width], row.states[:width], row.substitutes[:width]
-        return Served(*features, positions, row.at, row.tiers, row.is_plain)
+        return Served(*features, positions, row.at, row.tiers)
 
 
 def _bytes(block: ServedBlock) -> np.ndarray:
@@ -78,16 +76,15 @@ def _bytes(block: ServedBlock) -> np.ndarray:
     return np.ndarray((len(block), block.width, PACKED_VALUE.itemsize), np.uint8, block.data)
 
 
-def _column(served: Sequence[Served], index: int, dtype: str) -> MaskedColumn:
-    if type(served) is not ServedBlock:
-        values = pa.array([row.values[index] for row in served], storage_type(dtype))
-        errors = np.array([row.states[index] == "error" for row in served])
-        return replace(from_array(values, dtype), errors=errors)
+def _column(served: ServedBlock, index: int, dtype: str) -> MaskedColumn:
+    errors = np.zeros(len(served), bool)
+    for number, row in served.patches.items():
+        errors[number] = row.states[index] == "error"
     count, size = len(served), PACKED_VALUE.itemsize
     start, stride = index * size, served.width * size
     types = served.data[start::stride].translate(_TYPE_OF_TAG)
     if dtype in _PACKED_TYPES and types.count(_PACKED_TYPES[dtype]) == count:
         numbers = np.ndarray(count, NUMPY_DTYPES[dtype], served.data, start + 1, (stride,))
-        return MaskedColumn(numbers.copy(), none := np.zeros(count, bool), none)
+        return MaskedColumn(numbers.copy(), np.zeros(count, bool), errors)
     values = unpack_values(_bytes(served)[:, index].tobytes(), served.objects)
-    return from_array(pa.array(values, storage_type(dtype)), dtype)
+    return replace(from_array(pa.array(values, storage_type(dtype)), dtype), errors=errors)

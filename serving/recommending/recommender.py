@@ -11,14 +11,13 @@ from typing import Any
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import Unavailable
 from tondo.features.language.expressions import Col
-from tondo.features.online.blocks import ServedBlock
-from tondo.features.online.served import Served
+from tondo.features.online.blocks import NO_ROWS, BlockReader, ServedBlock
 from tondo.features.system.deadline import current_deadline
 from tondo.serving.errors import UnknownExclusions
 from tondo.serving.inputs.degradation import Degradation, compute_degradation
 from tondo.serving.inputs.plan import RequestShape, request_shape
 from tondo.serving.models.fallback import NoFeatures
-from tondo.serving.models.model import FeatureRowReader, LoadedModel, Recommendation
+from tondo.serving.models.model import LoadedModel, Recommendation
 from tondo.serving.monitoring.input_counts import InputObserver
 from tondo.serving.recommending.pairs import PairLayout
 from tondo.serving.recommending.shared_reads import REQUEST_CELLS
@@ -51,8 +50,8 @@ class Recommender:
     plan: CandidatePlan
     shape: RequestShape
     layout: PairLayout
-    query_reader: FeatureRowReader
-    pair_reader: FeatureRowReader
+    query_reader: BlockReader
+    pair_reader: BlockReader
     watch: InputObserver
     encoder: Encoder | None
     index: Callable[[], ItemIndex] | None
@@ -83,11 +82,11 @@ class Recommender:
             items, degradation = self._find_items(rows, query_time, also_exclude)
             current_deadline().check()
             pairs = self._pair_rows(rows[0], items)
-            served = self.pair_reader.read(pairs, [query_time] * len(pairs)) if pairs else ()
+            if not pairs:
+                return self._no_items(degradation)
+            served = self.pair_reader.read(pairs, [query_time] * len(pairs))
         finally:
             REQUEST_CELLS.reset(token)
-        if not pairs:
-            return self._no_items(degradation)
         kept, has_failed = self.layout.check(served)
         degradation = degradation.merge(compute_degradation(self.layout.outputs, served))
         if has_failed:
@@ -120,7 +119,7 @@ class Recommender:
         self, rows: Sequence[dict[str, object]], query_time: int
     ) -> tuple[dict[str, Any], Degradation]:
         served, outputs = self.query_reader.read(rows, [query_time]), self.shape.outputs
-        values = served.values()[0] if type(served) is ServedBlock else served[0].values
+        values = served.values()[0]
         degradation = compute_degradation(outputs, served)
         for name in self.plan.exclude if degradation.level else ():
             # A list whose source is behind is still the newest that the store has.
@@ -165,11 +164,8 @@ class Recommender:
             pairs.append(pair)
         return pairs
 
-    def _score(self, model: LoadedModel, served: Sequence[Served]) -> Floats:
-        if type(served) is ServedBlock and model.prepare_many is not None:
-            matrix = model.prepare_many(served)
-        else:
-            matrix = model.prepare([row.values for row in served])
+    def _score(self, model: LoadedModel, served: ServedBlock) -> Floats:
+        matrix = model.matrix(served)
         scores, row = model.predict(matrix), randrange(len(matrix))
         self.watch(matrix[row : row + 1].copy(), scores[row : row + 1].copy())
         return scores
@@ -181,7 +177,7 @@ class Recommender:
                 f"no items can be recommended, because {', '.join(failed[:3])} could not be read",
                 "Try again. To check the online store and the index, run: tondo status",
             )
-        return Recommendation([], [], degradation, item=self.plan.item, pairs=[])
+        return Recommendation([], NO_ROWS, degradation, item=self.plan.item, pairs=[])
 
 
 def query_plan(plan: CandidatePlan) -> ServicePlan:

@@ -5,7 +5,7 @@ The wrappers are only installed if a collector is configured, so disabled tracin
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -19,10 +19,10 @@ from opentelemetry.semconv.attributes.http_attributes import (
 from opentelemetry.trace import Span, SpanKind, StatusCode
 
 from tondo.features.errors import TondoError
-from tondo.features.online.served import Served
+from tondo.features.online.blocks import BlockReader, ServedBlock
 from tondo.serving.inputs.call import Call, Response
 from tondo.serving.models.desired import DesiredModel
-from tondo.serving.models.model import FeatureRowReader, LoadedModel, MatrixScorer
+from tondo.serving.models.model import LoadedModel, MatrixScorer
 from tondo.serving.models.slots import ServiceLoader
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.serving.predictor import OnlineFeatures, PredictionLog
@@ -74,10 +74,10 @@ class TracedApp:
 class TracedReader:
     """Wraps a feature reader to trace its reads."""
 
-    reader: FeatureRowReader
+    reader: BlockReader
     traces: RequestTracer
 
-    def read(self, rows: Sequence[dict[str, object]], q: Sequence[int]) -> Sequence[Served]:
+    def read(self, rows: Sequence[dict[str, object]], q: Sequence[int]) -> ServedBlock:
         """Reads features, recording their states on a span if the request is traced."""
         if not is_traced():
             return self.reader.read(rows, q)
@@ -87,6 +87,10 @@ class TracedReader:
                 "tondo.states", sorted({s for row in served_rows for s in row.states})
             )
             return served_rows
+
+    def read_ready(self, rows: list[Any], query_time: int) -> ServedBlock | Collection[int]:
+        """Reads for a group, which a traced request never joins."""
+        return self.reader.read_ready(rows, query_time)
 
 
 @dataclass(frozen=True, slots=True)

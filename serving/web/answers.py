@@ -29,7 +29,7 @@ from tondo.serving.inputs.arrow import (
     write_arrow_stream,
 )
 from tondo.serving.inputs.body import K_HINT, Request, parse_json
-from tondo.serving.inputs.call import Call, Reply, ServedOperation
+from tondo.serving.inputs.call import JSON_OPTIONS, Call, Reply, ServedOperation
 from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.inputs.tensors import STRING_DATATYPE, tensor_to_bytes
 from tondo.serving.models.model import LoadedModel
@@ -38,7 +38,6 @@ from tondo.serving.predictor import Explain, Predictor
 from tondo.serving.web.routes import ROUTES
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, build_prediction_columns
 
-_JSON_OPTIONS = orjson.OPT_NON_STR_KEYS | orjson.OPT_SERIALIZE_NUMPY
 _SERVER_METADATA = {"name": "tondo", "version": "2", "extensions": ["binary_tensor_data"]}
 
 
@@ -98,7 +97,7 @@ def _predict_table(predictor: Predictor, call: Call) -> Reply:
     response = predictor.predict(name, request, call.id, explain=explain)
     predictions, classes = response.pop("predictions"), response.pop("predicted_classes", ())
     columns = build_prediction_columns(predictions, classes)  # type: ignore[arg-type]
-    metadata = {name: orjson.dumps(value, option=_JSON_OPTIONS) for name, value in response.items()}
+    metadata = {name: orjson.dumps(value, option=JSON_OPTIONS) for name, value in response.items()}
     return Reply(write_arrow_stream(columns, metadata), ARROW_MEDIA_TYPE)
 
 
@@ -114,7 +113,7 @@ def _request_from_table(predictor: Predictor, name: str, table: pa.Table) -> Req
 
 
 def _json_reply(response: object) -> Reply:
-    return Reply(orjson.dumps(response, option=_JSON_OPTIONS))
+    return Reply(orjson.dumps(response, option=JSON_OPTIONS))
 
 
 def handle_ready(predictor: Predictor, call: Call) -> Reply:

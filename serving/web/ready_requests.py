@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from contextvars import Context
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Protocol
 
 from tondo.serving.admission.admission import TIMEOUT
 from tondo.serving.callers import CALLER_HEADER
-from tondo.serving.inputs.call import Call, Headers, RequestGroup
+from tondo.serving.inputs.call import Call, Headers, Response
 from tondo.serving.web.shell import FastPathMiddleware
 
 MAX_GROUPED_BYTES = 2_048
@@ -41,7 +42,7 @@ class RequestKind:
 
     tier: int = 0
     was_ready: bool = False
-    """Whether the last group was answered whole. If so, a single request is tried as a group."""
+    """Whether the last group left no request. If so, a single request is tried as a group."""
 
 
 def request_kind(url: bytes, headers: Mapping[bytes, bytes]) -> RequestKind:
@@ -104,31 +105,77 @@ class ReadyRequests:
         for kind in sorted(waiting, key=lambda each: each.tier) if len(waiting) > 1 else waiting:
             requests = waiting[kind]
             for start in range(0, len(requests), _MAX_GROUP):
-                group = dict(requests[start : start + _MAX_GROUP])
+                group = _WaitingGroup(self._loop, kind, dict(requests[start : start + _MAX_GROUP]))
                 try:
-                    _serve_group(kind, group, self._loop.time())
+                    group.serve()
                 except Exception:  # the other groups must still be served
                     _log.exception("request failed")
-                    for connection in group.values():
-                        connection.abort()
+                    group.abort()
 
 
-def _serve_group(kind: RequestKind, waiting: dict[Call, WaitingConnection], now: float) -> None:
-    if (len(waiting) > 1 or kind.was_ready) and (serve := FastPathMiddleware.at_once) is not None:
-        group = RequestGroup([*waiting])
-        first = group.requests[0]
-        serve(call := Call(first.path, first.headers, first.body, first.query, group=group))
-        kind.tier, kind.was_ready = call.tier or kind.tier, len(group.predictions) == len(waiting)
+class _WaitingGroup:
+    """A ``RequestGroup``. Its connections may go on with their next requests in any of its calls.
+
+    So they are called in a context of their own, without the group's deadline and caller.
+    """
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        kind: RequestKind,
+        connections: dict[Call, WaitingConnection],
+    ) -> None:
+        self._loop, self._kind, self._connections = loop, kind, connections
+        self._claimed: set[Call] = set()
+        self._is_serving = False
+        self.requests = [*connections]
+
+    def serve(self) -> None:
+        kind, first, serve = self._kind, self.requests[0], FastPathMiddleware.at_once
+        if (len(self.requests) > 1 or kind.was_ready) and serve is not None:
+            self._is_serving = True
+            serve(call := Call(first.path, first.headers, first.body, first.query, group=self))
+            self._is_serving = False
+            kind.tier, kind.was_ready = (
+                call.tier or kind.tier,
+                self._claimed.issuperset(self._connections),
+            )
+        self._serve_unclaimed()
+
+    def abort(self) -> None:
+        for request in self._connections.keys() - self._claimed:
+            self._connections.pop(request).abort()
+
+    def claim(self, requests: Iterable[Call]) -> None:
+        self._claimed.update(requests)
+
+    def send_predictions(self, bodies: Mapping[Call, bytes]) -> None:
         # All are encoded first: each write wakes the proxy, which then finds more to read.
-        preamble, responses = waiting[first].encode_preamble(200), {}
-        for request, body in group.predictions.items():
+        preamble, responses = b"", []
+        for request, body in bodies.items():
+            connection = self._connections.pop(request)
+            preamble = preamble or connection.encode_preamble(200)
             parts = preamble, len(body), request.id.encode("latin-1"), body
-            responses[request] = _PREDICTION % parts
-        for request, refusal in group.refusals.items():
-            responses[request] = waiting[request].encode_response(*refusal)
-        for request, response in responses.items():
-            waiting[request].finish(response, now)
-            del waiting[request]
-    for request, connection in waiting.items():
-        connection.serve_alone(request)
-        kind.tier = request.tier or kind.tier
+            responses.append((connection, _PREDICTION % parts))
+        Context().run(_finish, responses, self._loop.time())
+
+    def send(self, request: Call, response: Response) -> None:
+        connection = self._connections.pop(request)
+        responses = [(connection, connection.encode_response(*response))]
+        Context().run(_finish, responses, self._loop.time())
+
+    def leave(self, requests: Iterable[Call]) -> None:
+        self._claimed.difference_update(requests)
+        if not self._is_serving:
+            self._loop.call_soon(self._serve_unclaimed, context=Context())
+
+    def _serve_unclaimed(self) -> None:
+        for request in [each for each in self._connections if each not in self._claimed]:
+            self._connections[request].serve_alone(request)
+            del self._connections[request]
+            self._kind.tier = request.tier or self._kind.tier
+
+
+def _finish(responses: list[tuple[WaitingConnection, bytes]], now: float) -> None:
+    for connection, response in responses:
+        connection.finish(response, now)

@@ -79,6 +79,10 @@ def read_all(plan, cells, cut, times, read_rows=FeatureReader.read):
     return [read_rows(reader, KEYS, [time] * len(KEYS)) for time in times]
 
 
+def read_one_by_one(reader, rows, times):
+    return ServedBlock.from_rows([reader.read([row], times[:1])[0] for row in rows])
+
+
 def log_of(plan, results):
     about = "r", RespondingVersion("m", 1), request_shape(plan), KEYS, 5
     scored = (ScoreResult([0.5] * len(KEYS), each, NO_DEGRADATION) for each in results)
@@ -101,13 +105,12 @@ def test_blocks_equal_single_rows_and_the_oracle(rows, cut, delays, options, dat
     times += [time for time in edges if start <= time < LONG]
 
     results = read_all(plan, cells, cut, times)
-    expected = read_all(plan, cells, cut, times, FeatureReader._read_rows)
-    assert repr([[replace(row, is_plain=False) for row in each] for each in results]) == repr(
-        expected
-    )
+    expected = read_all(plan, cells, cut, times, read_one_by_one)
+    for blocks in zip(results, expected, strict=True):  # the first read of a key caches it
+        assert len({repr([replace(row, tiers={}) for row in block]) for block in blocks}) == 1
     assert log_of(plan, results) == log_of(plan, expected)
     for time, served in zip(times, results, strict=True):
-        assert isinstance(served, ServedBlock) == all("error" not in row.states for row in served)
+        assert [*served.patches] == [n for n, row in enumerate(served) if "error" in row.states]
         truth = answer(plan.views[0], rows, ("p", 0), time)
         for name, value in zip(reader.names, reader.values(entry, time), strict=True):
             if name in truth and name in plan.views[0].aggregations:

@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.logged import logged
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.served import Position, Served
 from tondo.serving.inputs.degradation import Degradation
 from tondo.serving.inputs.fields import compile_field
@@ -76,7 +77,7 @@ def test_a_record_is_what_was_answered(answers: list[Any], times: int) -> None:
 
 def _entry(number: int, answer: list[Any]) -> PredictionEntry:
     rows, served, predictions = (list(column) for column in zip(*answer, strict=True))
-    scored = ScoreResult(predictions, served, Degradation(2, {}))
+    scored = ScoreResult(predictions, ServedBlock.from_rows(served), Degradation(2, {}))
     return PredictionEntry(f"r{number}", RespondingVersion("f", 3, "a"), PLAN, rows, 7, scored, 9)
 
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.served import Served
 from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.fields import compile_field
@@ -35,7 +36,7 @@ def bare(request_id: str, entities: dict[str, Any]) -> PredictionEntry:
     """One answer of a model that reads no features."""
     keys = tuple(compile_field(name, _DTYPES[type(value)]) for name, value in entities.items())
     plan = RequestShape("svc", keys, (), (), (), (), frozenset(), False)
-    served = [Served([], [], [], {})]
+    served = ServedBlock.from_rows([Served([], [], [], {})])
     scored = ScoreResult([0.5], served, compute_degradation((), served))
     return PredictionEntry(request_id, RespondingVersion("m", 1), plan, [entities], 0, scored, 1)
 

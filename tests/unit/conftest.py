@@ -23,6 +23,7 @@ from tests.conftest import Tondo
 from tests.support.loopback import on_port
 from tests.support.training.learnable_flights import START, flights_plan
 from tondo.features.offline.lake import Lake, TableSpec
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.served import Position, Served
 from tondo.features.system.deadline import NO_DEADLINE, set_deadline
 from tondo.features.system.request_caller import CURRENT_CALLER
@@ -146,12 +147,12 @@ class Reader:
         self.failure: Exception | None = None
         self.asked: list[tuple[dict[str, object], int]] = []
 
-    def read(self, rows: Sequence[dict[str, object]], q: Sequence[int]) -> list[Served]:
+    def read(self, rows: Sequence[dict[str, object]], q: Sequence[int]) -> ServedBlock:
         """One answer per row."""
         if self.failure is not None:
             raise self.failure
         self.asked += zip(rows, q, strict=True)
-        return [self.served for _ in rows]
+        return ServedBlock.from_rows([self.served] * len(rows))
 
 
 class Runtime:

@@ -27,8 +27,6 @@ if TYPE_CHECKING:
 
 CacheKey = tuple[int, bytes]
 """A (view index within the plan, entity key) pair."""
-Lookup = CachedEntity | CacheKey | None
-"""A fresh entry, the key of an entity that must be fetched, or None for a null key."""
 
 ROWS_PER_TURN: Final = 128
 """After this many rows, a large request lets the event loop run."""
@@ -100,10 +98,13 @@ class CellCache:
 
     def look_up(
         self, views: list[KeyReader], rows: list[Mapping[str, Any]], now: int, q: int
-    ) -> tuple[list[Lookup], list[CacheKey], int]:
-        """Returns the result for each row and view, the misses among them, and the hit count."""
+    ) -> tuple[list[Any], list[Any]]:
+        """Returns the result for each row and view, and the misses among them.
+
+        A result is a fresh entry, the ``CacheKey`` of a miss, or None for a null key.
+        """
         results: list[Any] = [None] * (len(rows) * len(views))
-        misses, hits, real_time = list[Any](), 0, self._real_time(now)
+        misses, real_time = list[Any](), self._real_time(now)
         for index, view in enumerate(views):
             version, cut, _ = self._current_versions.get(index, _NO_VERSION)
             last_key, result = b"", object()
@@ -118,11 +119,9 @@ class CellCache:
                     if entry is not None and _is_fresh(entry, version, cut, now, q, real_time):
                         result = entry
                 results[number * len(views) + index] = result
-                if isinstance(result, CachedEntity):
-                    hits += 1
-                else:
+                if not isinstance(result, CachedEntity):
                     misses.append(result)
-        return results, misses, hits
+        return results, misses
 
     def _real_time(self, now: int) -> int:
         return now if self._real_clock is None else self._real_clock.now()

@@ -9,13 +9,20 @@ from typing import TYPE_CHECKING, Any, Final, final
 from mypy_extensions import mypyc_attr
 
 from tondo.features.algebra.cells import NEVER, OpenCell
-from tondo.features.algebra.rows import FinishedRow
+from tondo.features.algebra.rows import ALWAYS, FinishedRow
 from tondo.features.algebra.storage import Storage
 from tondo.features.online.served import NOWHERE, Position
+from tondo.features.online.store import STORE_TIER
 
 if TYPE_CHECKING:
     from tondo.features.algebra.compiled import Slots
     from tondo.features.online.store import CacheOrigin
+
+TIER_CACHE: Final = "L1"
+TIER_STORE: Final[str] = STORE_TIER
+TIER_EXPIRED_CACHE: Final = "L1, past its life"
+TIER_SNAPSHOT: Final = "snapshot"
+_TIER_NONE: Final = "none"
 
 
 @final
@@ -79,7 +86,7 @@ class Coverage:
         self,
         slots: Slots,
         position: Position = NOWHERE,
-        newest: int = NEVER,
+        newest: int = -ALWAYS,
         floor: int = NEVER,
         through: int = NEVER,
     ) -> None:
@@ -109,6 +116,7 @@ class CachedEntity:
         receipt: Tells whether the cells have changed. None if the store is not watched.
         checksum: The CRC-32 of the entity's key, once it is cached.
         young_events: Until when events may be younger than a lag, and the outputs they affect.
+        skewed_until: The latest of those times.
     """
 
     def __init__(
@@ -131,6 +139,7 @@ class CachedEntity:
         self.receipt: Receipt | None = None
         self.checksum = 0
         self.young_events: Sequence[tuple[int, int]] = ()
+        self.skewed_until = -ALWAYS
 
     def cells(self) -> list[OpenCell]:
         """Opens the cells. Raises DamagedData."""
@@ -140,3 +149,37 @@ class CachedEntity:
     def since(self) -> int:
         """When the cells were originally read from the store."""
         return self.fetched if self.origin is None else self.origin.fetched
+
+
+@final
+@mypyc_attr(acyclic=True)
+class Loaded:
+    """An entity with the tier that has provided it. ``entry`` is None if none could."""
+
+    def __init__(self, entry: CachedEntity | None, tier: str) -> None:
+        self.entry: Final = entry
+        self.tier: Final = tier
+
+    def tier_name(self) -> str:
+        """Returns the tier that responses and metrics name."""
+        if self.entry is None:
+            return _TIER_NONE
+        if self.entry.origin is not None and self.tier == TIER_STORE:
+            tier: str = self.entry.origin.tier
+            return tier
+        return TIER_CACHE if self.tier == TIER_EXPIRED_CACHE else self.tier
+
+
+UNAVAILABLE: Final = Loaded(None, _TIER_NONE)
+Lookup = CachedEntity | Loaded | None
+"""A row's entity in one view: a cache hit, the result of a miss, or None for a null key."""
+
+
+def entry_of(lookup: Lookup) -> CachedEntity | None:
+    """Returns the entry of a hit or of a miss."""
+    return lookup.entry if isinstance(lookup, Loaded) else lookup
+
+
+def as_loaded(lookup: Lookup) -> Loaded:
+    """Returns a hit or a null key in the form of a miss."""
+    return lookup if isinstance(lookup, Loaded) else Loaded(lookup, TIER_CACHE)

@@ -66,6 +66,8 @@ class Fetch:
                 entry = self._views[key[0]].decode(result, now)
                 if skew is not None:
                     entry.young_events = skew.young_events(key[0], result, entry)
+                    for until, _ in entry.young_events:
+                        entry.skewed_until = max(entry.skewed_until, until)
             except DamagedData:
                 continue
             if entry.coverage is not last or entry.origin is not None:

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import logging
 from array import array
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from time import monotonic
-from typing import Any, Literal, Protocol
+from typing import Any, Literal, NoReturn, Protocol
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import ValueStateError
@@ -131,6 +131,25 @@ def _value_key(value: Any) -> Hashable:
     if isinstance(value, list) and {*map(type, value)} == {float}:
         return array("d", value).tobytes()  # far faster than formatting an embedding
     return repr(value)
+
+
+class _CallNeeded(Exception):
+    """Ends a read that must not wait."""
+
+
+@contextmanager
+def without_calls() -> Iterator[None]:
+    """Ends the ``with`` block, without an error, at the first call of a function."""
+
+    def refuse(*call: object) -> NoReturn:
+        raise _CallNeeded
+
+    token = ROW_RESOLVER.set(refuse)
+    try:
+        with suppress(_CallNeeded):
+            yield
+    finally:
+        ROW_RESOLVER.reset(token)
 
 
 class ReadCalls:

@@ -7,18 +7,24 @@ since elapsed are served as expired.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from graphlib import TopologicalSorter
-from typing import Any
+from operator import attrgetter
+from typing import Any, NamedTuple
 
 from tondo.features.algebra.interface import ValueAndState
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.durations import DAY, HOUR
+from tondo.features.durations import DAY, FOREVER, HOUR, SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.language.derivation import feature_references
 from tondo.features.online.reads.derived import UNKNOWN_VALUE
-from tondo.features.online.reads.entries import CachedEntity
+from tondo.features.online.reads.entries import (
+    TIER_EXPIRED_CACHE,
+    TIER_SNAPSHOT,
+    CachedEntity,
+    Loaded,
+)
 from tondo.features.online.reads.views import ViewReader
 from tondo.features.online.store import OnlineReads
 
@@ -28,9 +34,74 @@ OUTAGE_GRACE_US = HOUR
 Most outages are shorter. After a longer one a model may do better without the old values.
 """
 MAX_SNAPSHOT_AGE = 7 * DAY
+MIN_IDLE_TIME_US = 30 * SECOND
+"""The minimum time (µs) before a source counts as stalled. Idle sources report every 10–20 s."""
 
 
-def read_snapshot_entry(
+class AgeLimits(NamedTuple):
+    """How far the watermark of each of a plan's views may be behind, in µs.
+
+    Attributes:
+        idle: Beyond this, the shortest window may have missed all of its events.
+        stalled: The same, but unlimited for a view whose age a ``FreshnessCheck`` judges.
+        late: The lesser of that and the service's ``max_staleness``.
+    """
+
+    idle: list[int]
+    stalled: list[int]
+    late: list[int]
+    max_staleness: int | None
+
+
+def age_limits(plan: ServicePlan, views: Sequence[ViewReader], *, is_checked: bool) -> AgeLimits:
+    """Returns the limits. ``is_checked`` is the option of ``FeatureReader``."""
+    shortest_windows = (min(view.windows.values(), default=FOREVER) for view in views)
+    idle = [max(span, MIN_IDLE_TIME_US) + plan.delay for span in shortest_windows]
+    stalled = [
+        FOREVER if is_checked and view.view.source.stream is None else span
+        for view, span in zip(plan.views, idle, strict=True)
+    ]
+    max_staleness = FOREVER if plan.max_staleness is None else plan.max_staleness
+    late = [min(span, max_staleness) for span in stalled]
+    return AgeLimits(idle, stalled, late, plan.max_staleness)
+
+
+class OutageFallback(NamedTuple):
+    """Finds an entity that the store did not return. ``mask`` hides what is being erased."""
+
+    views: Sequence[ViewReader]
+    limits: AgeLimits
+    snapshot: OnlineReads | None
+    mask: Callable[[int, bytes, CachedEntity], CachedEntity | None]
+
+    def load(
+        self, index: int, key: bytes, query_time: int, expired: Iterable[CachedEntity | None]
+    ) -> Loaded:
+        """Chooses between the snapshot and the ``expired`` entries of caches, for one view."""
+        cached = max(filter(None, expired), key=attrgetter("since"), default=None)
+        entry = cached if cached and self._is_recent(cached, query_time) else None
+        if self.snapshot is None or (entry and self._covers_windows(index, entry, query_time)):
+            return Loaded(entry, TIER_EXPIRED_CACHE)
+        stored = _read_snapshot_entry(self.snapshot, self.views[index], key, query_time)
+        if (stored := stored and self.mask(index, key, stored)) is None:
+            return Loaded(entry, TIER_EXPIRED_CACHE)
+        if cached is None or max(cached.coverage.through, cached.coverage.floor) >= query_time:
+            return Loaded(stored, TIER_SNAPSHOT)
+        # The cached entry is too stale to serve directly, but it may be newer than the snapshot.
+        return Loaded(max(stored, cached, key=attrgetter("coverage.through")), TIER_SNAPSHOT)
+
+    def _is_recent(self, entry: CachedEntity, query_time: int) -> bool:
+        if self.limits.max_staleness is None:
+            return query_time - entry.since <= OUTAGE_GRACE_US
+        return query_time - entry.coverage.through <= self.limits.max_staleness
+
+    def _covers_windows(self, index: int, entry: CachedEntity, query_time: int) -> bool:
+        """Whether an expired entry is recent enough to have a value for every window."""
+        limits = self.limits
+        return limits.max_staleness is not None or query_time - entry.since <= limits.idle[index]
+
+
+def _read_snapshot_entry(
     snapshot: OnlineReads, view: ViewReader, key: bytes, query_time: int
 ) -> CachedEntity | None:
     """Reads an entity from the snapshot for ``query_time`` (µs); None if it is unavailable.

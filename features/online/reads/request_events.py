@@ -82,9 +82,9 @@ class RequestEventReader(ViewReader):
         except DamagedData:
             return False  # the values are errors
 
-    def certain_values(self, entry: CachedEntity, row: Row, now: int) -> list[ValueAndState]:
+    def certain_values(self, entry: CachedEntity, row: Row, now: int) -> list[ValueAndState] | None:
         values, is_ambiguous = self._add_request(self.values(entry, now), entry, row, now, now)
-        return self.unknown if is_ambiguous else values
+        return None if is_ambiguous else values
 
     def _match(self, recent: RecentEvents, event: Row, as_of: int) -> tuple[int | None, bool]:
         starts = [

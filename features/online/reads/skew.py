@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
 from graphlib import TopologicalSorter
 
 from tondo.features.algebra.cells import NEVER
@@ -45,7 +46,7 @@ class SkewCheck:
             else f"the service has a lag of {duration(plan.delay)}, but newer events may count"
         )
 
-    @property
+    @cached_property
     def always_skewed(self) -> list[str]:
         """The outputs that differ from training whatever the events are, as ``view:feature``."""
         return [each.ref for i, each in enumerate(self._plan.outputs) if self._always >> i & 1]
@@ -96,18 +97,14 @@ class SkewCheck:
         leaves_at = FOREVER if spec.lookback is None else time + spec.lookback + (slot.hop or 0)
         return min(min(last_arrival, time + lateness) + delay, leaves_at)
 
-    def skewed_outputs(self, entries: Iterable[CachedEntity | None], query_time: int) -> int:
-        """Returns the outputs that may differ from the join, given these entities."""
+    def mark(self, row: Served, entries: Iterable[CachedEntity | None]) -> None:
+        """Marks the values of a row that may differ from the join, and have no worse problem."""
         outputs = self._always
         for entry in filter(None, entries):
             for until, young_outputs in entry.young_events:
-                if query_time <= until:
+                if row.at <= until:
                     outputs |= young_outputs
-        return outputs
-
-    def mark(self, row: Served, entries: Iterable[CachedEntity | None]) -> None:
-        """Marks the values of a row that may differ from the join, and have no worse problem."""
-        if outputs := self.skewed_outputs(entries, row.at):
+        if outputs:
             for index, state in enumerate(row.states):
                 if outputs >> index & 1 and state != "error" and row.substitutes[index] == "none":
                     row.substitutes[index], row.reason = "skewed", self.reason

@@ -10,7 +10,7 @@ from typing import Any
 from tondo.features.algebra.cells import NEVER
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import FOREVER
-from tondo.features.online.blocks import ServedBlock
+from tondo.features.online.blocks import BlockReader, ServedBlock
 from tondo.features.online.freshness import Deadline, Freshness
 from tondo.features.online.reads.outage import view_dependencies
 from tondo.features.online.served import Served
@@ -36,7 +36,7 @@ class StaleMarker:
                 self._masks, row.states, row.substitutes, strict=True
             )
         ]
-        return replace(row, substitutes=substitutes, is_plain=False, reason=row.reason or reason)
+        return replace(row, substitutes=substitutes, reason=row.reason or reason)
 
 
 @dataclass(slots=True)
@@ -56,7 +56,7 @@ class FreshnessCheck:
     def __init__(
         self,
         plan: ServicePlan,
-        reader: Any,
+        reader: BlockReader,
         latest: LatestFreshness,
         clock: Clock,
         digest: str = "",
@@ -66,27 +66,26 @@ class FreshnessCheck:
         self._marker: Callable[[], StaleMarker] = cache(partial(StaleMarker, plan))
         self._state: tuple[Freshness | None, int, list[Deadline]] = None, NEVER, []
 
-    def read(self, rows: Sequence[dict[str, Any]], q: Sequence[int]) -> Sequence[Served]:
+    def read(self, rows: Sequence[dict[str, Any]], q: Sequence[int]) -> ServedBlock:
         """Like ``FeatureReader.read``."""
-        results: Sequence[Served] = self._reader.read(rows, q)
-        state = self._state  # the first test of _passed_deadlines, inlined for single rows
-        if len(q) == 1 and state[0] is self._latest.value and q[0] <= state[1]:
-            return results
-        if q and (deadlines := self._passed_deadlines(max(q))):
-            return [self._mark(row, deadlines) for row in results]
-        return results
+        block = self._reader.read(rows, q)
+        return self._check(block, max(q)) if q else block
 
     def read_ready(self, rows: list[Any], query_time: int) -> ServedBlock | Collection[int]:
         """Like ``FeatureReader.read_ready``."""
-        if self._passed_deadlines(query_time):
-            return range(len(rows))
-        result: ServedBlock | Collection[int] = self._reader.read_ready(rows, query_time)
-        return result
+        result = self._reader.read_ready(rows, query_time)
+        return self._check(result, query_time) if type(result) is ServedBlock else result
 
-    def _passed_deadlines(self, query_time: int) -> list[Deadline] | None:
-        freshness, fresh_until, deadlines = self._state
+    def _check(self, block: ServedBlock, query_time: int) -> ServedBlock:
+        freshness, fresh_until, _ = self._state
         if freshness is self._latest.value and query_time <= fresh_until:
-            return None
+            return block
+        deadlines = self._passed_deadlines(query_time)
+        rows = (self._mark(row, deadlines) for row in (block if deadlines else ()))
+        return block.patch({number: row for number, row in enumerate(rows) if row is not None})
+
+    def _passed_deadlines(self, query_time: int) -> list[Deadline]:
+        freshness, _, deadlines = self._state
         if freshness is not self._latest.value:
             freshness = self._latest.value
             deadlines = freshness.deadlines(self._plan, self._digest)
@@ -100,7 +99,7 @@ class FreshnessCheck:
             passed += [Deadline(NEVER, v.role, freshness.copy_reason) for v in self._plan.views]
         return passed
 
-    def _mark(self, row: Served, deadlines: Sequence[Deadline]) -> Served:
+    def _mark(self, row: Served, deadlines: Sequence[Deadline]) -> Served | None:
         passed = [
             each
             for each in deadlines
@@ -109,5 +108,5 @@ class FreshnessCheck:
             and position.cut <= each.cut
         ]
         if not passed:
-            return row
+            return None
         return self._marker().mark(row, [each.role for each in passed], passed[0].reason)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from mypy_extensions import mypyc_attr
 
-from tondo.features.algebra.cells import NEVER, OpenCell
+from tondo.features.algebra.cells import OpenCell
 from tondo.features.algebra.finishing import WindowReader
 from tondo.features.algebra.interface import ValueAndState
 from tondo.features.algebra.layouts import algebra_for_layout, layout_of
@@ -143,7 +143,7 @@ class ViewReader:
         if slots is None:
             slots = algebra_for_layout(self._plan.view, version.layout).slots
             self._slots_by_layout[version.layout] = slots
-        newest = max([h.newest for h in heads if h.newest is not None], default=NEVER)
+        newest = max([h.newest for h in heads if h.newest is not None], default=-ALWAYS)
         through = max(min([h.through for h in heads], default=version.cut), version.cut)
         position = Position(version.number, version.cut, tuple([head.offset for head in heads]))
         return Coverage(slots, position, newest, max(newest, version.cut - 1), through)
@@ -186,8 +186,8 @@ class ViewReader:
         """Whether an included request cannot be told from one of the entity's stored events."""
         return False
 
-    def certain_values(self, entry: CachedEntity, row: Row, now: int) -> list[ValueAndState]:
-        """Returns the values with the request, or errors if they may count it twice."""
+    def certain_values(self, entry: CachedEntity, row: Row, now: int) -> list[ValueAndState] | None:
+        """Returns the values with the request, or None if they may count it twice."""
         return self.values(entry, now)
 
     def _cache_partials(self, count: int) -> None:

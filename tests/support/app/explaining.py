@@ -6,6 +6,7 @@ from tests.support.logged import logged
 from tests.support.training.learnable_flights import START
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.served import Served
 from tondo.features.testing import ManualClock
 from tondo.serving.inputs.degradation import compute_degradation
@@ -40,6 +41,7 @@ def served(package: Package, changed: float = 0.0) -> Platform:
             Served(list(row), ["value"] * count, ["none"] * count, {}, START)
             for row in values[both]
         ]
+        served = ServedBlock.from_rows(served)
         scored = ScoreResult(predictions[both], served, compute_degradation(shape.outputs, served))
         asked = [dict.fromkeys((*package.plan.key_columns, *package.plan.request_columns))] * 2
         entries.append(PredictionEntry(f"r{first // 2}", version, shape, asked, START, scored, 1))

@@ -15,6 +15,7 @@ from tests.support.training.learnable_flights import START, flights_plan
 from tests.unit.conftest import BODY
 from tondo.features.errors import BadInput, NotFound
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.served import Served
 from tondo.serving.errors import CannotLog, UnknownModel
 from tondo.serving.inputs.degradation import NO_DEGRADATION, compute_degradation
@@ -88,7 +89,9 @@ def test_degradation_is_that_of_the_worst_feature(
     states: list[str], substitutes: list[str], level: int, features: dict[str, str]
 ) -> None:
     """Every substitute has its level, and none is silent."""
-    found = compute_degradation(["a", "b"], [Served([1, 2], states, substitutes, {})])
+    found = compute_degradation(
+        ["a", "b"], ServedBlock.from_rows([Served([1, 2], states, substitutes, {})])
+    )
     assert (found.level, found.features) == (level, features)
 
 
@@ -96,9 +99,9 @@ def test_the_worst_row_counts() -> None:
     """Of several rows the worst is told, whichever comes first."""
     good = Served([1], ["value"], ["none"], {})
     stale, missing = Served([1], ["value"], ["stale"], {}), Served([None], ["error"], ["none"], {})
-    assert compute_degradation(["a"], [good, good]) == NO_DEGRADATION
+    assert compute_degradation(["a"], ServedBlock.from_rows([good, good])) == NO_DEGRADATION
     for rows in ([stale, missing, good], [missing, good, stale]):
-        assert compute_degradation(["a"], rows).features == {"a": "missing"}
+        assert compute_degradation(["a"], ServedBlock.from_rows(rows)).features == {"a": "missing"}
 
 
 def test_features_alone_come_with_their_states(replica: Any) -> None:
@@ -203,7 +206,7 @@ def test_requests_without_keys_are_sampled_by_id(replica: Any) -> None:
 def _entry(replica: Any, carrier: str) -> PredictionEntry:
     model = replica.predictor.model("late")
     row = {"carrier": carrier, "distance": 1.0, "hour": 1, "dest": "x"}
-    scored = ScoreResult([0.0], [replica.reader.served], NO_DEGRADATION)
+    scored = ScoreResult([0.0], ServedBlock.from_rows([replica.reader.served]), NO_DEGRADATION)
     return PredictionEntry("r", model.version, model.plan, [row], 0, scored, 1)
 
 

@@ -48,12 +48,14 @@ class Replica(Bench):
 
         def predict(matrix):
             self.calls.append((wanted.name, len(matrix)))
-            scores = 2.0 * matrix[:, shape.outputs.index("computed__half")]
+            scores = 2.0 * matrix[:, -1]
             assert 13 not in scores
             return scores
 
         parts = {"prepare": matrix_from_rows, "runtime": SimpleNamespace(predict=predict)}
-        return replace(super().load(wanted), plan=shape, read_ready=self.reader.read_ready, **parts)
+        return replace(
+            super().load(wanted), plan=shape, reader=self.reader, shares_calls=True, **parts
+        )
 
     def exchange(self, *requests, rate=1.0):
         """Delivers the requests in one turn of the loop. Returns the responses, and the log."""
@@ -64,9 +66,11 @@ class Replica(Bench):
         self.ids = [body.get("request_id") for _, body in responses]
         numbers = {body.pop("request_id", ""): n for n, (_, body) in enumerate(responses)}
         rows = (row for _, table in self.sink.tables for row in table.to_pylist())
-        return responses, {
-            (numbers[r.pop("request_id")], r["row"]): r | {"latency_us": 0} for r in rows
-        }
+        logged = {}
+        for row in rows:
+            request_id, *part = row.pop("request_id").split(".")
+            logged[numbers.get(request_id), row["row"], *part] = row | {"latency_us": 0}
+        return responses, logged
 
     async def _exchange(self, requests):
         loop, connections, responses = asyncio.get_running_loop(), [], []
@@ -136,7 +140,7 @@ def test_responses_and_logged_rows_are_those_of_single_requests(server, rate):
     assert server.app.admission.outcomes()["t4"][:2] == (12, 0)
     assert 0 < len(together[1]) <= 9 + (rate == 1)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(server.predictor, "predict_together", lambda *_: {})
+        patch.setattr(server.app.handler, "handle_group", lambda *_: None)
         assert server.exchange(*requests, rate=rate) == together
 
 
@@ -191,7 +195,7 @@ def test_each_arm_scores_its_own_requests(server, monkeypatch):
     server.exchange(*requests)
     together = server.exchange(*requests)
     assert [name for name, _ in server.calls] == ["t4", canary.name]
-    monkeypatch.setattr(server.predictor, "predict_together", lambda *_: None)
+    monkeypatch.setattr(server.app.handler, "handle_group", lambda *_: None)
     assert server.exchange(*requests) == together
     tallies = server.predictor.loaded.trials["t4"].data()["arms"]
     arms = [body["model"]["arm"] for _, body in together[0]]

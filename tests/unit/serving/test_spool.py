@@ -9,6 +9,7 @@ import pyarrow as pa
 import pytest
 
 from tests.support.logged import bare, kept
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.served import Served
 from tondo.serving.models.model import RespondingVersion
 from tondo.serving.prediction_logs.records import build_batch_origin, pack_batch, pack_entry
@@ -164,8 +165,10 @@ def test_batches_of_the_first_release_are_read_alike() -> None:
     """It wrote the states and substitutes of every row, also where they are the usual ones."""
     entry = bare("r", {"n": 1})
     plan = replace(entry.plan, outputs=("a", "b"), dtypes=("float", "float"))
-    served = Served([1.5, 2.5], ["value"] * 2, ["none"] * 2, {}, is_plain=True)
-    entry = replace(entry, plan=plan, scored=replace(entry.scored, served=[served]))
+    served = Served([1.5, 2.5], ["value"] * 2, ["none"] * 2, {})
+    entry = replace(
+        entry, plan=plan, scored=replace(entry.scored, served=ServedBlock.from_rows([served]))
+    )
     *header, ((at, values, *usual, positions),) = msgpack.unpackb(pack_entry(entry))
     assert usual == [None, None]
     old = msgpack.packb([*header, [[at, values, served.states, served.substitutes, positions]]])

@@ -43,6 +43,7 @@ from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
 from tondo.features.offline.joining.snapshots import resolve_snapshots
 from tondo.features.offline.joining.staged_join import StageRunner
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.freshness import Freshness
 from tondo.features.online.lake_reads import LakeReads
 from tondo.features.online.materialize import ApproveCallback
@@ -260,7 +261,8 @@ def _online_values(shape: RequestShape, served_row: Served) -> OnlineValues:
     states = dict(zip(shape.outputs, served_row.states, strict=True))
     result: OnlineValues = {"values": shape.named(served_row.values), "states": states}
     if {*served_row.substitutes} - {"none"}:
-        result["degradation"] = compute_degradation(shape.outputs, [served_row]).data()
+        block = ServedBlock.from_rows([served_row])
+        result["degradation"] = compute_degradation(shape.outputs, block).data()
     return result
 
 

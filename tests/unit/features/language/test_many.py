@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from itertools import chain
 from typing import Any
 
@@ -42,8 +41,7 @@ def read(world: World, *members: Any, **options: Any) -> tuple[Any, list[Any]]:
     q = [world.clock.now()] * len(ROWS)
     reader.read(ROWS, q)
     together = reader.read(ROWS, q)
-    alone = reader._read_rows(ROWS, q)
-    return together, [replace(a, is_plain=b.is_plain) for a, b in zip(alone, together, strict=True)]
+    return together, [reader.read([row], q[:1])[0] for row in ROWS]
 
 
 def test_many_rows_get_what_each_would_get(world: World) -> None:
@@ -58,14 +56,16 @@ def test_many_rows_get_what_each_would_get(world: World) -> None:
     assert {*states} == {"absent", "empty", "value"}
 
 
-def test_only_substituted_rows_are_built_one_by_one(world: World) -> None:
+def test_only_substituted_rows_are_patched(world: World) -> None:
     """Request fields beside stored features, and values that are substituted."""
     together, alone = read(world, VIEW, ASKED)
-    assert (type(together), [*together]) == (ServedBlock, alone)
+    assert (len(together.patches), [*together]) == (0, alone)
     world.clock.advance(2 * LIFE)
     world.store.silent = True
     together, alone = read(world, VIEW, defaults={"spent:sum": 3})
-    assert (type(together), [*together]) == (list, alone)
+    assert [*together] == alone
+    assert together.values() == [row.values for row in alone]
+    assert [*together.patches] == [n for n, row in enumerate(ROWS) if row["k"] is not None]
     assert together[0].substitutes[0] == "default"
 
 
@@ -91,7 +91,7 @@ def test_the_log_has_the_same_rows(world: World) -> None:
         PredictionEntry(
             "r", Answering("m", 1), shape, ROWS, 5, ScoreResult(scores, served, degradation), 9
         )
-        for served in (together, alone)
+        for served in (together, ServedBlock.from_rows(alone))
         for degradation in [compute_degradation(shape.outputs, served)]
     ]
     first, second = map(logged, entries)

@@ -17,6 +17,7 @@ from tests.support.features.online_world import (
 from tondo.features import FeatureView, Library, col, count, last, resolve
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.durations import DAY, FOREVER, HOUR, MINUTE, SECOND
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.cache import CacheBudget, CellCache
@@ -243,7 +244,7 @@ def test_without_a_staleness_a_silent_store_is_bridged_for_an_hour(
     world.clock.advance(MINUTE)
     served = world.ask(reader)
     assert (served.values[1:], served.substitutes) == ([1, 1.0], ["stale"] * 3)
-    assert compute_degradation(["n", "n_1d", "last"], [served]).level == 1
+    assert compute_degradation(["n", "n_1d", "last"], ServedBlock.from_rows([served])).level == 1
     world.clock.advance(1)
     later = world.ask(reader)
     assert (later.states[0], later.substitutes) == ("error", ["none", "stale", "stale"])

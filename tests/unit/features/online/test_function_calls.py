@@ -59,7 +59,7 @@ class Service:
 
     def read(self, *numbers, key="a"):
         rows = [{"k": key, "x": x} for x in numbers]
-        return self.reader.read_with_functions(rows, [CUT + 1] * len(rows), self.runner)
+        return self.reader.read(rows, [CUT + 1] * len(rows), self.runner)
 
     def values(self, *numbers, key="a"):
         return [row.values for row in self.read(*numbers, key=key)]

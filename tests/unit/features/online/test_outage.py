@@ -8,6 +8,7 @@ import pytest
 
 from tests.support.features.online_world import ASKED, CUT, LIFE, NAMES, VIEW, World, cells, plan
 from tondo.features.durations import DAY, HOUR, MINUTE
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.served import Served
@@ -50,7 +51,7 @@ def test_snapshot_values_are_as_of_the_snapshot_time() -> None:
     assert told["sum"] == (2, "value", "snapshot")
     assert told["last"] == (3.0, "value", "snapshot")
     assert served.tiers["spent"] == ("snapshot", 2 * HOUR)
-    degradation = compute_degradation(NAMES, [served])
+    degradation = compute_degradation(NAMES, ServedBlock.from_rows([served]))
     assert (degradation.level, degradation.snapshot) == (3, CUT)
     assert set(degradation.features.values()) == {"snapshot"}
 

@@ -94,7 +94,7 @@ def test_rows_of_one_request_are_read_once(world: World) -> None:
     assert world.store.asked == [[(view_id(VIEW), key_bytes([k])) for k in ("a", "b")]]
     assert [row.values[2] for row in served] == [1.0, 1.0, None, None]
     assert [row.values[8] for row in served] == [1.0] * 4
-    assert reader.read([], []) == []
+    assert len(reader.read([], [])) == 0
 
 
 def test_a_silent_store_is_an_error_and_never_empty(world: World) -> None:

@@ -42,6 +42,7 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.shuffle import row_sample
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.consistency import LoggedRows
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.features.online.served import NOWHERE, Position, Served
@@ -106,7 +107,7 @@ def log(
 ) -> None:
     """Logs one answer with these rows, as a replica does."""
     loaded = model(family, plan(name))
-    served = [one for _, one in rows]
+    served = ServedBlock.from_rows([one for _, one in rows])
     scored = ScoreResult(
         [0.5] * len(rows), served, compute_degradation(loaded.plan.outputs, served)
     )

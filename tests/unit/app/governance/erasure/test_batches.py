@@ -17,6 +17,7 @@ from tondo.app.governance.erasure.service import key_file
 from tondo.app.governance.erasure.service.key_file import read_key_file
 from tondo.features.definitions.subject import Subject
 from tondo.features.erasures.pattern_search import PatternSet
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.values.keys import decode_key, key_bytes
 from tondo.serving.prediction_logs.buffer import BufferedLog, table_name
 from tondo.serving.prediction_logs.spool import SpoolSink
@@ -97,7 +98,11 @@ def test_keys_can_be_decoded() -> None:
 def test_only_the_rows_of_pending_keys_are_not_logged(tmp_path: Path) -> None:
     log, entry = BufferedLog(SpoolSink(tmp_path)), bare("r", {"card": "b"})
     log.excluded = {table_name("m"): [Subject.from_key(CARD, ["b"])]}
-    scored = replace(entry.scored, predictions=[0.1, 0.2, 0.3], served=entry.scored.served * 3)
+    scored = replace(
+        entry.scored,
+        predictions=[0.1, 0.2, 0.3],
+        served=ServedBlock.concatenate([entry.scored.served] * 3),
+    )
     log.record(entry)
     log.record(replace(entry, rows=[{"card": card} for card in "abc"], scored=scored))
     assert log.flush().written == 2

@@ -59,6 +59,7 @@ from tondo.features.offline.join import join_table
 from tondo.features.offline.joining import engine
 from tondo.features.offline.shuffle import row_sample, spill
 from tondo.features.offline.tables import lake_events
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.served import Served
 from tondo.features.testing import ManualClock
 from tondo.serving import on_ray
@@ -593,6 +594,7 @@ def served_log(
             values[names.index(KNOWN[0])] = None
         asked = {field.name: answer.get(field.name) for field in (*shape.keys, *shape.fields)}
         served = [Served(values, ["value"] * len(names), ["none"] * len(names), {}, at)]
+        served = ServedBlock.from_rows(served)
         scored = ScoreResult([0.5], served, compute_degradation(shape.outputs, served))
         entries.append(
             PredictionEntry("r", RespondingVersion(FAMILY, version), shape, [asked], at, scored, 1)

@@ -15,6 +15,7 @@ from tests.support.training.learnable_flights import START, flights_frame
 from tests.support.training.learnt import learnt
 from tondo.app.errors import NotFound
 from tondo.app.serving.deployments.service.explaining import explain
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.served import Served
 from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import request_shape
@@ -100,7 +101,8 @@ def test_a_shadow_is_no_answer(tmp_path: Path) -> None:
     platform, shape = served(package), request_shape(package.plan)
     count = len(package.plan.outputs)
     row = Served([None] * count, ["value"] * count, ["none"] * count, {}, START)
-    scored = ScoreResult([0.5], [row], compute_degradation(shape.outputs, [row]))
+    block = ServedBlock.from_rows([row])
+    scored = ScoreResult([0.5], block, compute_degradation(shape.outputs, block))
     asked = [dict.fromkeys((*package.plan.key_columns, *package.plan.request_columns))]
     shadow = PredictionEntry(
         "s0", RespondingVersion(FAMILY, 1, "shadow"), shape, asked, START, scored, 1
