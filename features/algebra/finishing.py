@@ -9,7 +9,7 @@ from tondo.features.algebra.bytes import BinaryReader, damaged_partial_error
 from tondo.features.algebra.cells import OpenCell
 from tondo.features.algebra.interface import Partial
 from tondo.features.algebra.rows import ALWAYS, ValueWriter
-from tondo.features.algebra.storage import Slot
+from tondo.features.algebra.storage import Slot, round_down
 
 _DECODE_ERRORS: Final = (ArithmeticError, LookupError, MemoryError, TypeError, ValueError)
 """The exceptions that a damaged partial can raise."""
@@ -95,10 +95,9 @@ class WindowReader:
 
     def _window(self, query_time: int) -> tuple[int, int]:
         hop = self._group.hop
-        start = (query_time - self._lookback) // hop * hop if hop else -ALWAYS
-        return start, (
-            query_time - self._ending
-        ) // hop * hop if self._group.segment else query_time
+        start = round_down(query_time - self._lookback, hop) if hop else -ALWAYS
+        is_shifted = self._group.segment > 0
+        return start, round_down(query_time - self._ending, hop) if is_shifted else query_time
 
     def _with_due_events(
         self, slot: Slot, partial: Partial, cells: list[OpenCell], query_time: int

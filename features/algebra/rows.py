@@ -32,8 +32,11 @@ ALWAYS: Final = 1 << 61
 class FinishedRow:
     """An entity's values in one view, for the query times (µs) in [``begins``, ``ends``)."""
 
-    def __init__(self, data: bytes, objects: tuple[Any, ...], begins: int, ends: int) -> None:
+    def __init__(
+        self, data: bytes, objects: tuple[Any, ...], begins: int, ends: int, has_error: bool
+    ) -> None:
         self.data: Final = data
+        self.has_error: Final = has_error
         self.objects: Final = objects
         self.begins: Final = begins
         self.ends: Final = ends
@@ -81,6 +84,14 @@ class ValueWriter:
         for index, value in enumerate(values):
             self.add(value, states[index])
 
+    def copy_from_row(self, row: FinishedRow, start: i64, stop: i64) -> None:
+        """Appends consecutive values of a row."""
+        if (stop - start) * VALUE_BYTES == len(row.data) and len(row.objects) == 0:
+            self._buffer.write(row.data)
+            self.has_error = self.has_error or row.has_error
+        else:
+            self.copy_range(row.data, start, stop, row.objects)
+
     def copy_range(self, data: bytes, start: i64, stop: i64, objects: Any) -> None:
         """Appends consecutive ones of other packed values."""
         for index in range(start, stop):
@@ -115,7 +126,7 @@ class ValueWriter:
 
     def row(self) -> FinishedRow:
         """Returns the values as a row."""
-        return FinishedRow(self.data(), tuple(self.objects), self.begins, self.ends)
+        return FinishedRow(self.data(), tuple(self.objects), self.begins, self.ends, self.has_error)
 
 
 def hide_containers(row: FinishedRow) -> None:

@@ -38,7 +38,7 @@ class Group:
     def oldest_hop(self, query_time: int) -> int:
         """Returns the start of the oldest hop that a windowed group keeps at a time."""
         step = self.segment or self.hop
-        return (query_time - self.window) // step * step
+        return round_down(query_time - self.window, step)
 
 
 @final
@@ -82,3 +82,8 @@ class Storage:
     def __init__(self, groups: list[Group], slots: list[Slot]) -> None:
         self.groups: Final = groups
         self.slots: Final = slots
+
+
+def round_down(time: int, step: int) -> int:
+    """Returns the latest multiple of ``step``. Compiled, a product this large would be boxed."""
+    return time - time % step

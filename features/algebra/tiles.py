@@ -14,7 +14,7 @@ from mypy_extensions import i64, mypyc_attr
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.cells import NEVER, pack_hops, write_hops
 from tondo.features.algebra.interface import Algebra, EventOrder, Partial
-from tondo.features.algebra.storage import Group, Slot
+from tondo.features.algebra.storage import Group, Slot, round_down
 
 
 @final
@@ -207,7 +207,7 @@ class GroupTiles:
 def hop_of(slot: Slot, event_time: int) -> int:
     """Returns the start of the hop whose tile has an event."""
     size = slot.group.hop
-    return event_time // size * size if size else 0
+    return round_down(event_time, size) if size else 0
 
 
 def add_to_tile(slot: Slot, tile: Any, value: Any, order: EventOrder) -> Any:

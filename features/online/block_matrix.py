@@ -7,6 +7,7 @@ import math
 from typing import Any, Final, final
 
 from librt.strings import BytesWriter, read_f64_le, read_i64_le, write_f32_le
+from librt.vecs import vec
 from mypy_extensions import i64
 
 from tondo.features.algebra.rows import IS_FLOAT, IS_NONE, IS_OBJECT, VALUE_BYTES
@@ -64,10 +65,13 @@ def matrix_bytes(
 ) -> bytes | None:
     """Returns the inputs, row by row, or None if a list is too long. A row has ``width`` values."""
     out = BytesWriter()
+    # Unlike the columns' attributes, these are read without touching an object.
+    offsets = vec[i64]([column.output * VALUE_BYTES for column in columns])
+    lengths = vec[i64]([column.length for column in columns])
     start: i64 = 0
     while start < len(data):
-        for column in columns:
-            offset = start + column.output * VALUE_BYTES
+        for index in range(len(offsets)):
+            offset = start + offsets[index]
             kind: i64 = data[offset] & 15
             filled: i64 = 1
             if kind == IS_FLOAT:
@@ -75,12 +79,12 @@ def matrix_bytes(
             elif kind == IS_NONE:
                 filled = 0
             elif kind == IS_OBJECT:
-                filled = column.write_object(objects[read_i64_le(data, offset + 1)], out)
-                if filled > column.length:
+                filled = columns[index].write_object(objects[read_i64_le(data, offset + 1)], out)
+                if filled > lengths[index]:
                     return None
             else:
                 _write(float(read_i64_le(data, offset + 1)), out)
-            for _ in range(column.length - filled):
+            for _ in range(lengths[index] - filled):
                 write_f32_le(out, math.nan)
         start += width * VALUE_BYTES
     return out.getvalue()

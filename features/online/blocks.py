@@ -1,32 +1,38 @@
+# compiled with mypyc
 """The packed features of many rows, which the matrix, the metrics and the log read whole."""
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import accumulate
-from types import MappingProxyType
-from typing import Any, Protocol, overload
+from typing import Any, Final, Protocol, final, overload
 
 import numpy as np
 from numpy.typing import NDArray
 
-from tondo.features.algebra.rows import STATES, ValueWriter, unpack_values, with_own_objects
+from tondo.features.algebra.rows import (
+    STATES,
+    VALUE_BYTES,
+    ValueWriter,
+    unpack_values,
+    with_own_objects,
+)
 from tondo.features.online.block_matrix import BlockColumn, matrix_bytes
-from tondo.features.online.served import Position, Served
+from tondo.features.online.served import Served
 
 PACKED_VALUE = np.dtype([("tag", "u1"), ("bits", "<i8")])
-_PACKED_BYTES = PACKED_VALUE.itemsize
-_VALUE_TAGS = bytes(range(16))
-_STATE_OF_TAG = [state for state in STATES for _ in _VALUE_TAGS]
-_NO_PATCHES: Mapping[int, Served] = MappingProxyType({})
+_VALUE_TAGS: Final = bytes(range(16))
+_STATE_OF_TAG: Final = [state for state in STATES for _ in _VALUE_TAGS]
+_NO_PATCHES: Final[Mapping[int, Served]] = {}
+_ARRAY: Final[Any] = np.ndarray
+_FLOAT32: Final[Any] = np.dtype(np.float32)
 
 Tiers = dict[str, tuple[str, int]]
 
 
-@dataclass(slots=True, eq=False)
-class ServedBlock(Sequence[Served]):
+@final
+class ServedBlock:
     """The features served for rows as of ``at`` (UTC µs).
 
     Attributes:
@@ -36,15 +42,27 @@ class ServedBlock(Sequence[Served]):
             ``data`` has their values too.
     """
 
-    data: bytes
-    objects: list[Any]
-    positions: list[tuple[Position | None, ...]]
-    roles: tuple[str, ...]
-    width: int
-    at: int
-    tiers: Callable[[int], Tiers]
-    first: int = 0
-    patches: Mapping[int, Served] = _NO_PATCHES
+    def __init__(
+        self,
+        data: bytes,
+        objects: list[Any],
+        positions: list[Any],
+        roles: tuple[str, ...],
+        width: int,
+        at: int,
+        tiers: Callable[[int], Tiers],
+        first: int = 0,
+        patches: Mapping[int, Served] = _NO_PATCHES,
+    ) -> None:
+        self.data: Final = data
+        self.objects: Final = objects
+        self.positions: Final = positions
+        self.roles: Final = roles
+        self.width: Final = width
+        self.at: Final = at
+        self.tiers: Final = tiers
+        self.first: Final = first
+        self.patches: Final = patches
 
     @classmethod
     def from_rows(cls, rows: Sequence[Served]) -> ServedBlock:
@@ -60,7 +78,7 @@ class ServedBlock(Sequence[Served]):
         if len(blocks) == 1:
             return blocks[0]
         out, starts = ValueWriter(), [0, *accumulate(map(len, blocks))]
-        positions, patches = [], {}
+        positions, patches = list[Any](), dict[int, Served]()
         for start, block in zip(starts, blocks, strict=False):
             out.copy_range(block.data, 0, len(block) * block.width, block.objects)
             positions += block.positions
@@ -76,6 +94,9 @@ class ServedBlock(Sequence[Served]):
     def __len__(self) -> int:
         return len(self.positions)
 
+    def __iter__(self) -> Iterator[Served]:
+        return iter([self.row(number) for number in range(len(self))])
+
     @overload
     def __getitem__(self, rows: int) -> Served: ...
 
@@ -83,16 +104,16 @@ class ServedBlock(Sequence[Served]):
     def __getitem__(self, rows: slice) -> ServedBlock: ...
 
     def __getitem__(self, rows: int | slice) -> Served | ServedBlock:
-        numbers, stride = range(len(self.positions))[rows], self.width * _PACKED_BYTES
+        numbers, stride = range(len(self.positions))[rows], self.width * VALUE_BYTES
         if isinstance(numbers, int):
-            return self.patches.get(numbers) or self._unpack_row(numbers)
+            return self.row(numbers)
         assert numbers.step == 1, "a block has consecutive rows"
         if len(numbers) == len(self.positions):
             return self
         start, stop, patches = numbers.start, numbers.stop, self.patches
         data, objects = with_own_objects(self.data[start * stride : stop * stride], self.objects)
         layout = self.roles, self.width, self.at, self.tiers, self.first + start
-        patches = patches and {n - start: patches[n] for n in numbers if n in patches}
+        patches = {n - start: patches[n] for n in numbers if n in patches} if patches else patches
         return ServedBlock(data, objects, self.positions[start:stop], *layout, patches)
 
     def patch(self, rows: Mapping[int, Served]) -> ServedBlock:
@@ -105,7 +126,8 @@ class ServedBlock(Sequence[Served]):
             out.add_all(rows[number].values, rows[number].states)
             start = number + 1
         out.copy_range(self.data, start * width, len(self) * width, self.objects)
-        return replace(self, data=out.data(), objects=out.objects, patches={**self.patches, **rows})
+        layout = self.positions, self.roles, width, self.at, self.tiers, self.first
+        return ServedBlock(out.data(), out.objects, *layout, {**self.patches, **rows})
 
     def values(self) -> list[list[Any]]:
         """Returns the values of each row."""
@@ -117,25 +139,30 @@ class ServedBlock(Sequence[Served]):
     def matrix(self, columns: tuple[BlockColumn, ...], inputs: int) -> NDArray[np.float32] | None:
         """Returns a model's input with this many numbers per row, or None if a list is too long."""
         data = matrix_bytes(self.data, self.objects, self.width, columns)
-        shape = len(self.positions), inputs
-        return None if data is None else np.ndarray(shape, np.float32, bytearray(data))
+        if data is None:
+            return None
+        matrix: NDArray[np.float32] = _ARRAY((len(self), inputs), _FLOAT32, bytearray(data))
+        return matrix
 
     def states(self) -> list[list[str]]:
         """Returns the states of all values, in any order, as lists of equal states."""
-        tags = self.data[::_PACKED_BYTES]
+        tags = self.data[::VALUE_BYTES]
         others = tags.translate(None, _VALUE_TAGS)
         groups = [["value"] * (len(tags) - len(others))]
         for tag in {*others}:
             groups.append([_STATE_OF_TAG[tag]] * others.count(tag))
         return groups
 
-    def _unpack_row(self, number: int) -> Served:
-        stride = self.width * _PACKED_BYTES
+    def row(self, number: int) -> Served:
+        """Returns one row. Unless it is patched, the caller may change it."""
+        if number in self.patches:
+            return self.patches[number]
+        stride = self.width * VALUE_BYTES
         data = self.data[number * stride : (number + 1) * stride]
         positions = zip(self.roles, self.positions[number], strict=True)
         return Served(
             unpack_values(data, self.objects),
-            [_STATE_OF_TAG[tag] for tag in data[::_PACKED_BYTES]],
+            [_STATE_OF_TAG[tag] for tag in data[::VALUE_BYTES]],
             ["none"] * self.width,
             {role: position for role, position in positions if position is not None},
             self.at,

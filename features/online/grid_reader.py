@@ -1,3 +1,4 @@
+# compiled with mypyc
 """Reads a forecast's features as of the latest time of its grid.
 
 Cells cannot forget events, so a view that is newer than that time has a second copy.
@@ -8,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
+from tondo.features.algebra.cells import NEVER
 from tondo.features.batch.timeline import format_time
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import FOREVER
@@ -27,7 +29,7 @@ if TYPE_CHECKING:
     from tondo.features.online.reads.function_calls import FunctionRunner
 
 
-class GridReads(OnlineReads):
+class GridReads:
     """Reads a view's grid copy. While that lags, it reads the view if that has no later events."""
 
     def __init__(self, plan: ServicePlan, store: OnlineReads) -> None:
@@ -47,12 +49,12 @@ class GridReads(OnlineReads):
         return results
 
 
-def _reach(cells: EntityCells | None, at: int) -> float:
-    """Returns until when cells have all events, or -inf if they have some from ``at`` or later."""
+def _reach(cells: EntityCells | None, at: int) -> int:
+    """Returns until when cells have all events, or NEVER if they have some from ``at`` or later."""
     if cells is None or cells.version is None or cells.version.cut > at:
-        return float("-inf")
+        return NEVER
     if any(head.newest is not None and head.newest >= at for head in cells.positions):
-        return float("-inf")
+        return NEVER
     return watermark(cells.version, cells.positions)
 
 
@@ -91,11 +93,11 @@ class GridReader(FeatureReader):
         return times[1]
 
     def _doubtful_rows(self, lookups: list[Lookup], times: list[int]) -> Iterable[int]:
-        yield from super()._doubtful_rows(lookups, times)
+        numbers, count = [*super()._doubtful_rows(lookups, times)], len(self._views)
         for place, lookup in enumerate(lookups):
-            number, index = divmod(place, len(self._views))
-            if self._lacks_events(index, entry_of(lookup), times[number]):
-                yield number
+            if self._lacks_events(place % count, entry_of(lookup), times[place // count]):
+                numbers.append(place // count)
+        return numbers
 
     def _mark(self, served: Served, row: Row, entities: list[Loaded], query_time: int) -> Served:
         served = super()._mark(served, row, entities, query_time)

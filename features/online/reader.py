@@ -1,3 +1,4 @@
+# compiled with mypyc
 """Reads a service's features by entity key, with their states and positions."""
 
 from __future__ import annotations
@@ -5,12 +6,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final, final
+
+from mypy_extensions import mypyc_attr
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.online.blocks import ServedBlock, Tiers
 from tondo.features.online.reads.cache import CacheBudget
-from tondo.features.online.reads.computed_keys import compile_key_rounds
+from tondo.features.online.reads.computed_keys import KeyEvaluator, compile_key_rounds
 from tondo.features.online.reads.degrading import Degrader
 from tondo.features.online.reads.derived import Row, compile_request_features
 from tondo.features.online.reads.entries import Loaded, Lookup, as_loaded
@@ -24,20 +27,19 @@ from tondo.features.online.reads.read_functions import read_functions
 from tondo.features.online.reads.request_events import create_view_reader
 from tondo.features.online.reads.skew import SkewCheck
 from tondo.features.online.reads.staleness import LatestFreshness
+from tondo.features.online.reads.views import ViewReader
 from tondo.features.online.served import Served
 from tondo.features.online.store import OnlineReads
 from tondo.features.system.clock import Clock
-from tondo.features.system.lazy_module import LazyModule
 
 if TYPE_CHECKING:
-    from tondo.features.online.reads import function_calls
-else:
-    function_calls = LazyModule("tondo.features.online.reads.function_calls")
+    from tondo.features.online.reads.function_calls import FunctionRunner
 
-_FUNCTION_ROWS = 32
+_FUNCTION_ROWS: Final = 32
 """How many rows are gathered again together once a function has returned results for some."""
 
 
+@mypyc_attr(weakrefs=True)
 class FeatureReader:
     """Reads a feature service's online features in batches.
 
@@ -66,8 +68,10 @@ class FeatureReader:
         is_checked: bool = False,
         freshness: LatestFreshness | None = None,
     ) -> None:
-        self._service, self._clock, self._is_replay = plan.name, clock, plan.clock == "replay"
-        self._views = views = [create_view_reader(view) for view in plan.views]
+        self._service, self._clock = plan.name, clock
+        self._is_replay: bool = plan.clock == "replay"
+        views: list[ViewReader] = [create_view_reader(view) for view in plan.views]
+        self._views = views
         self._roles, self._width = tuple(view.role for view in views), len(plan.outputs)
         self._skew = SkewCheck(plan, freshness) if plan.lag or plan.delay else None
         limits = age_limits(plan, views, is_checked=is_checked)
@@ -85,9 +89,9 @@ class FeatureReader:
             skew=self._skew,
         )
         self._degrader = Degrader(plan, views, limits, self._loader)
-        self._key_rounds = compile_key_rounds(plan, views)
+        self._key_rounds: list[list[KeyEvaluator]] = compile_key_rounds(plan, views)
         self.functions = read_functions(plan, views)
-        refs = (f"{view.role}:{name}" for view in views for name in view.names)
+        refs = [f"{view.role}:{name}" for view in views for name in view.names]
         indexes = {ref: index for index, ref in enumerate(refs)}
         features = compile_request_features(plan.requests, indexes)
         outputs = [indexes[output.ref] for output in plan.outputs]
@@ -110,7 +114,7 @@ class FeatureReader:
         self,
         rows: Sequence[Row],
         q: Sequence[int],
-        runner: function_calls.FunctionRunner | None = None,
+        runner: FunctionRunner | None = None,
     ) -> ServedBlock:
         """Reads each row's features as of its query time (UTC µs), tolerating store failures.
 
@@ -118,23 +122,36 @@ class FeatureReader:
         """
         if not self.functions:
             return self._read([*rows], [*q], None)
-        runner = runner or function_calls.BlockingRunner(self._service)
-        with function_calls.ReadCalls(runner) as calls:
-            return self._read([*rows], [*q], calls.map)
+        return self._read_with_functions([*rows], [*q], runner)
 
     def read_ready(self, rows: list[Row], query_time: int) -> ServedBlock | Collection[int]:
         """Returns the rows' features, or the numbers of those that need ``read``. Never waits."""
         if not self.functions:
             return self._read_cached(rows, query_time)
-        with function_calls.without_calls():
-            return self._read_cached(rows, query_time)
-        return range(len(rows))
+        return self._read_cached_without_calls(rows, query_time)
+
+    def _read_with_functions(
+        self, rows: list[Row], times: list[int], runner: FunctionRunner | None
+    ) -> ServedBlock:
+        from tondo.features.online.reads.function_calls import BlockingRunner, ReadCalls
+
+        with ReadCalls(runner or BlockingRunner(self._service)) as calls:
+            return self._read(rows, times, calls.map)
+
+    def _read_cached_without_calls(
+        self, rows: list[Row], time: int
+    ) -> ServedBlock | Collection[int]:
+        from tondo.features.online.reads.function_calls import try_without_calls
+
+        result: ServedBlock | Collection[int] | None
+        result = try_without_calls(partial(self._read_cached, rows, time))
+        return range(len(rows)) if result is None else result
 
     def _read(self, rows: list[Row], times: list[int], map_calls: MapRows | None) -> ServedBlock:
         loader = self._loader
         while True:
             mask, now = loader.mask, None if self._is_replay else self._clock.now()
-            if self._key_rounds:
+            if len(self._key_rounds):
                 read = KeyedRead(self._views, loader, self._degrader, rows, times, now)
                 read.load(self._key_rounds, map_calls or map)
                 keyed_rows, lookups = read.rows, read.lookups
@@ -148,7 +165,7 @@ class FeatureReader:
     def _read_cached(self, rows: list[Row], time: int) -> ServedBlock | Collection[int]:
         loader, times = self._loader, [time] * len(rows)
         mask, now = loader.mask, None if self._is_replay else self._clock.now()
-        if self._key_rounds:
+        if len(self._key_rounds):
             read = KeyedRead(self._views, loader, self._degrader, rows, times, now)
             rows, lookups = read.rows, read.lookups
             misses = read.load(self._key_rounds, may_fetch=False)
@@ -164,7 +181,7 @@ class FeatureReader:
 
     def _load(self, rows: list[Row], times: list[int], now: int | None) -> list[Lookup]:
         """Returns the entity of each row and view, with a store request for each query time."""
-        if times and times.count(times[0]) == len(times):
+        if len(times) == 1 or (len(times) and times.count(times[0]) == len(times)):
             return self._loader.load(rows, times[0] if now is None else now, times[0])
         numbers_by_time: dict[int, list[int]] = {}
         for number, time in enumerate(times):
@@ -185,18 +202,20 @@ class FeatureReader:
         now: int | None,
         map_calls: MapRows | None,
     ) -> ServedBlock:
-        at, is_masked = times[0] if times else 0, bool(self._loader.mask)
-        if map_calls is None or not rows:
-            gathered = self._gatherer.gather(rows, lookups, times, at, is_masked)
+        at = times[0] if len(times) else 0
+        if map_calls is None or len(rows) == 0:
+            gathered = self._gather((rows, lookups, times), at)
             return self._finish_block(rows, lookups, times, gathered, at, now)
         size = _FUNCTION_ROWS
         parts = [
             (rows[n : n + size], lookups[self._places(n, size)], times[n : n + size])
             for n in range(0, len(rows), size)
         ]
-        results = map_calls(lambda part: self._gatherer.gather(*part, at, is_masked), parts)
-        pairs = zip(parts, results, strict=True)
+        pairs = zip(parts, map_calls(self._gather, parts, [at] * len(parts)), strict=True)
         return ServedBlock.concatenate([self._finish_block(*p, each, at, now) for p, each in pairs])
+
+    def _gather(self, part: tuple[list[Row], list[Lookup], list[int]], at: int) -> Gathered:
+        return self._gatherer.gather(part[0], part[1], part[2], at, bool(self._loader.mask))
 
     def _finish_block(
         self,
@@ -209,15 +228,16 @@ class FeatureReader:
     ) -> ServedBlock:
         """Returns the gathered rows, with the degraded ones patched."""
         values, irregular = gathered.values, gathered.irregular
-        layout = self._roles, self._width, at, partial(self._tiers, lookups, times, now)
-        block = ServedBlock(values.data(), values.objects, gathered.positions, *layout)
+        roles, positions = self._roles, gathered.positions
+        tiers = _RowTiers(roles, lookups, times, now)
+        block = ServedBlock(values.data(), values.objects, positions, roles, self._width, at, tiers)
         if self._has_doubts:
             irregular = dict.fromkeys(self._doubtful_rows(lookups, times), at) | irregular
         if not irregular:
             return block
         patches = {}
         for number, time in irregular.items():
-            served, entities = block[number], [*map(as_loaded, lookups[self._places(number)])]
+            served, entities = block.row(number), [*map(as_loaded, lookups[self._places(number)])]
             served.at = time
             served = self._mark(served, rows[number], entities, times[number])
             if time != at or served.is_degraded:
@@ -231,17 +251,27 @@ class FeatureReader:
     def _mark(self, served: Served, row: Row, entities: list[Loaded], query_time: int) -> Served:
         self._degrader.mark(served, row, entities)
         if self._skew is not None:
-            self._skew.mark(served, (each.entry for each in entities))
+            self._skew.mark(served, [each.entry for each in entities])
         return served
-
-    def _tiers(self, lookups: list[Lookup], times: list[int], now: int | None, row: int) -> Tiers:
-        """Returns each entity's tier, and the time (µs) since the store returned it."""
-        time = times[row] if now is None else now
-        return {
-            role: (loaded.tier_name(), max(time - loaded.entry.since, 0))
-            for role, lookup in zip(self._roles, lookups[self._places(row)], strict=True)
-            if (loaded := as_loaded(lookup)).entry is not None
-        }
 
     def _places(self, first_row: int, rows: int = 1) -> slice:
         return slice(first_row * len(self._views), (first_row + rows) * len(self._views))
+
+
+@final
+class _RowTiers:
+    """Returns each of a row's tiers, and the time (µs) since the store returned the entity."""
+
+    def __init__(
+        self, roles: tuple[str, ...], lookups: list[Lookup], times: list[int], now: int | None
+    ) -> None:
+        self._roles, self._lookups, self._times, self._now = roles, lookups, times, now
+
+    def __call__(self, row: int) -> Tiers:
+        time = self._times[row] if self._now is None else self._now
+        tiers: Tiers = {}
+        for index, role in enumerate(self._roles):
+            loaded = as_loaded(self._lookups[row * len(self._roles) + index])
+            if loaded.entry is not None:
+                tiers[role] = loaded.tier_name(), max(time - loaded.entry.since, 0)
+        return tiers

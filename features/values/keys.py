@@ -56,13 +56,13 @@ class KeyReader:
     """Takes an entity's key from the given columns of a row."""
 
     def __init__(self, names: Sequence[str]) -> None:
-        self._names: Final = list(names)
+        self.names: Final = list(names)
 
     def read(self, row: Mapping[str, Any]) -> bytes | None:
         """Returns the encoded key, or None if any of its columns is null."""
-        if len(self._names) != 1:
-            return key_bytes([row[name] for name in self._names])
-        value = row[self._names[0]]
+        if len(self.names) != 1:
+            return key_bytes([row[name] for name in self.names])
+        value = row[self.names[0]]
         return None if value is None else _encode_part(value)
 
 

@@ -144,7 +144,7 @@ class _Pass[R: Member]:
         try:
             while ready:
                 result = self.model.reader.read_ready(self._all_rows(ready), self.query_time)
-                if type(result) is ServedBlock:
+                if isinstance(result, ServedBlock):
                     break
                 owners = [request for request in ready for _ in self.rows[request]]
                 waiting = {owners[row] for row in result}

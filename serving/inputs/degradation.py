@@ -90,7 +90,7 @@ def _oldest_snapshot_time(rows: Sequence[Served]) -> int:
     return min(timestamps, default=0)
 
 
-def has_no_features(rows: Sequence[Served]) -> bool:
+def has_no_features(rows: ServedBlock) -> bool:
     """Whether every row's store reads failed, leaving features that have no default."""
     return bool(rows) and all(not row.positions and _has_unfilled_error(row) for row in rows)
 

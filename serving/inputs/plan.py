@@ -54,7 +54,7 @@ class RequestShape:
     def read(self, body: object, now: int) -> tuple[list[dict[str, object]], int]:
         """Returns the checked rows and the query time of a JSON body or a ``Request``."""
         request = read_request(body)
-        rows, time = self.rows(request), self.time(request, now)
+        rows, time = self.rows(request), now if request.at is None else self.time(request, now)
         if self.forecast:
             self.forecast.fill(rows, time)
         return rows, time

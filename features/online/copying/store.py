@@ -4,23 +4,20 @@ from __future__ import annotations
 
 import sqlite3
 import threading
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import astuple, dataclass
-from functools import cache
-from itertools import islice
+from dataclasses import astuple
 from pathlib import Path
 
 import msgpack
-import orjson
 
 from tondo.features.errors import BadInput, DamagedData, Unavailable
 from tondo.features.online.change_list import ChangeList
 from tondo.features.online.copying.changes import HEADS, STATE, CopyState, Frame, continues
-from tondo.features.online.copying.selection import KeyParts, Selection, partial_key
-from tondo.features.online.sealing import seal_cell, unseal_cell
-from tondo.features.online.store import EntityCells, EntityKey, Head, OnlineReads, Version
-from tondo.features.values.keys import decode_key
+from tondo.features.online.copying.lookups import CopiedView, read_entities
+from tondo.features.online.copying.selection import Selection
+from tondo.features.online.sealing import seal_cell
+from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
 
 _FORMAT = 1
 _SCHEMA = f"""
@@ -33,31 +30,8 @@ CREATE TABLE cells (part INTEGER, key BLOB, cell BLOB, PRIMARY KEY (part, key)) 
 PRAGMA user_version = {_FORMAT};
 COMMIT;
 """
-_MAX_LOOKUPS = 64
-"""The cells read by one statement. A connection keeps 128 compiled statements."""
 _WRITE_CELL = "INSERT OR REPLACE INTO cells VALUES (?, ?, ?)"
 _LOCK_TIMEOUT_S = 30
-
-
-@dataclass(frozen=True, slots=True)
-class _CopiedView:
-    """A view's state, with the ids of its parts. Each selection is a part that has only keys."""
-
-    state: CopyState
-    layers: Sequence[int]
-    heads: int
-    selections: Mapping[KeyParts, int]
-
-    def encode(self) -> bytes:
-        return orjson.dumps(
-            [self.state.data(), self.layers, self.heads, [*self.selections.items()]]
-        )
-
-    @classmethod
-    def decode(cls, record: bytes) -> _CopiedView:
-        state, layers, heads, selections = orjson.loads(record)
-        selected = {tuple(parts): part_id for parts, part_id in selections}
-        return cls(CopyState.from_data(state), layers, heads, selected)
 
 
 class FeatureCopy(OnlineReads):
@@ -69,8 +43,8 @@ class FeatureCopy(OnlineReads):
 
     def __init__(self, path: Path, *, is_frozen: bool = False) -> None:
         self._path, self._read_lock = path.absolute(), threading.Lock()
-        self._decoded: dict[str, tuple[bytes, _CopiedView]] = {}
-        self._frozen_views: dict[str, _CopiedView | None] = {}
+        self._decoded: dict[str, tuple[bytes, CopiedView]] = {}
+        self._frozen_views: dict[str, CopiedView | None] = {}
         self._change_lists: dict[str, list[ChangeList]] = {}
         self._is_frozen, self._place = is_frozen, f"a cell in {self._path}"
         with self._translate_errors():
@@ -93,7 +67,11 @@ class FeatureCopy(OnlineReads):
     def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
         try:  # a file that never changes stays in one transaction
             with self._read_lock if self._is_frozen else self._snapshot():
-                return self._read_entities(entities)
+                views = self._frozen_views if self._is_frozen else {}
+                for name, _ in entities:
+                    if name not in views:
+                        views[name] = self._find_view(self._reader, name)
+                return read_entities(self._cursor, views, entities, self._place)
         except sqlite3.Error:
             with self._translate_errors():
                 raise
@@ -132,7 +110,7 @@ class FeatureCopy(OnlineReads):
                 part_id = selections[parts] = self._add_part(view, f"selection {parts}")
                 db.executemany(_WRITE_CELL, ((part_id, key, b"") for key in sorted(keys)))
             layers = [ids[name] for name in state.layers]
-            record = _CopiedView(state, layers, ids[state.heads], selections).encode()
+            record = CopiedView(state, layers, ids[state.heads], selections).encode()
             db.execute("INSERT OR REPLACE INTO views VALUES (?, ?)", (view, record))
         return state
 
@@ -202,64 +180,14 @@ class FeatureCopy(OnlineReads):
         db.executescript("PRAGMA secure_delete = ON; PRAGMA trusted_schema = OFF")
         return db
 
-    def _find_view(self, db: sqlite3.Connection, view: str) -> _CopiedView | None:
+    def _find_view(self, db: sqlite3.Connection, view: str) -> CopiedView | None:
         row = db.execute("SELECT record FROM views WHERE view = ?", (view,)).fetchone()
         if row is None:
             return None
         cached = self._decoded.get(view)
         if cached is None or cached[0] != row[0]:
-            cached = self._decoded[view] = row[0], _CopiedView.decode(row[0])
+            cached = self._decoded[view] = row[0], CopiedView.decode(row[0])
         return cached[1]
-
-    def _read_entities(self, entities: Sequence[EntityKey]) -> list[EntityCells]:
-        """Looks for all entities in all parts of their views at once."""
-        views = self._frozen_views if self._is_frozen else {}
-        lookups: list[int | bytearray] = []
-        for name, key in entities:
-            if name not in views:
-                views[name] = self._find_view(self._reader, name)
-            if (view := views[name]) is not None:
-                for part in view.layers:
-                    lookups += part, bytearray(key)  # for bytes, sqlite3 first seeks an adapter
-                if view.state.positions:
-                    lookups += view.heads, bytearray(key)
-                for parts in view.selections:
-                    lookups += view.selections[parts], bytearray(partial_key(key, parts) or b"")
-        rows: list[tuple[bytes | None]] = []
-        for start in range(0, len(lookups), 2 * _MAX_LOOKUPS):
-            batch = lookups[start : start + 2 * _MAX_LOOKUPS]
-            rows += self._cursor.execute(_select_cells(len(batch) // 2), batch)
-        cells, results = iter(rows), []
-        for name, key in entities:
-            results.append(self._to_entity(views[name], key, cells))
-        return results
-
-    def _to_entity(
-        self, view: _CopiedView | None, key: bytes, cells: Iterator[tuple[bytes | None]]
-    ) -> EntityCells:
-        if view is None:
-            return EntityCells()
-        version, positions, tail = view.state.version, view.state.positions, None
-        for _ in view.layers:
-            if (cell := next(cells)[0]) is not None and tail is None:
-                tail = unseal_cell(key, cell, self._place)
-        sealed_heads = next(cells)[0] if positions else None
-        if view.selections and {*islice(cells, len(view.selections))} == {(None,)}:
-            name, parts = version.view.partition("@")[0], ", ".join(map(repr, decode_key(key)))
-            raise BadInput(
-                f"the features of {name} were not exported for the key {parts}",
-                "Add it to the table of keys and export again, or use --features all.",
-            )
-        if sealed_heads is None:
-            return EntityCells(version, tail, (None,) * len(positions), positions)
-        heads, read_at = msgpack.unpackb(
-            unseal_cell(key, sealed_heads, self._place), use_list=False
-        )
-        positions = tuple(
-            Head(*own) if own[0] > shared.offset else shared
-            for own, shared in zip(read_at, positions, strict=True)
-        )
-        return EntityCells(version, tail, heads, positions)
 
     def _keep_parts(self, view: str, names: Collection[str]) -> dict[str, int]:
         """Deletes a view's other parts, and returns the ids of those that remain."""
@@ -311,12 +239,3 @@ class FeatureCopy(OnlineReads):
             raise DamagedData(
                 f"{self._path} is damaged: {error}", "Stop the process, and remove the file."
             ) from error
-
-
-@cache
-def _select_cells(count: int) -> str:
-    """Returns one row for each (part, key), in order, because SQLite never reorders a left join."""
-    lookups = ",".join(["(?, ?)"] * count)
-    return (
-        f"SELECT cell FROM (VALUES {lookups}) LEFT JOIN cells ON part = column1 AND key = column2"
-    )

@@ -17,7 +17,7 @@ from zlib import crc32
 from mypy_extensions import mypyc_attr
 
 from tondo.features.algebra.rows import ALWAYS
-from tondo.features.online.reads.entries import CachedEntity
+from tondo.features.online.reads.entries import CachedEntity, Loaded, Lookup
 from tondo.features.system.interpreter import hide_from_collector, share_gil
 from tondo.features.values.keys import KeyReader
 
@@ -33,6 +33,7 @@ ROWS_PER_TURN: Final = 128
 _NEGATIVE_TTL_DIVISOR: Final = 10
 _JITTER_STEPS: Final = 1_024
 _NO_VERSION: Final = (0, -ALWAYS, 0)
+_NO_ENTRIES: Final[dict[bytes, CachedEntity]] = {}
 _EVICTION_STEP_BYTES: Final = 100_000
 DEFAULT_CACHE_BYTES: Final = 400_000_000
 
@@ -81,7 +82,7 @@ class CellCache:
     ) -> None:
         self.is_used, self._real_clock = is_used, real_clock
         self._budget = budget or CacheBudget()
-        self._entries: dict[Any, CachedEntity] = OrderedDict()  # which finds its oldest quickly
+        self._entries: dict[int, dict[bytes, CachedEntity]] = {}
         self._current_versions: dict[int, tuple[int, int, int]] = {}
         self._lock = self._budget.lock
         self.size = 0
@@ -90,7 +91,7 @@ class CellCache:
 
     def get_fresh(self, key: CacheKey, now: int, q: int) -> CachedEntity | None:
         """Returns the entry if it has not expired and is valid for the query time ``q``."""
-        entry = self._entries.get(key)
+        entry = self.any(key)
         number, cut, _ = self._current_versions.get(key[0], _NO_VERSION)
         if entry is not None and _is_fresh(entry, number, cut, now, q, self._real_time(now)):
             return entry
@@ -98,29 +99,30 @@ class CellCache:
 
     def look_up(
         self, views: list[KeyReader], rows: list[Mapping[str, Any]], now: int, q: int
-    ) -> tuple[list[Any], list[Any]]:
-        """Returns the result for each row and view, and the misses among them.
-
-        A result is a fresh entry, the ``CacheKey`` of a miss, or None for a null key.
-        """
-        results: list[Any] = [None] * (len(rows) * len(views))
-        misses, real_time = list[Any](), self._real_time(now)
+    ) -> tuple[list[Lookup], list[Loaded]]:
+        """Returns the entity of each row and view, and the different misses among them."""
+        results: list[Lookup] = [None] * (len(rows) * len(views))
+        misses, real_time = list[Loaded](), self._real_time(now)
+        keys: list[bytes | None] = []
         for index, view in enumerate(views):
+            if index == 0 or view is not views[index - 1]:
+                keys = _read_keys(view, rows)
             version, cut, _ = self._current_versions.get(index, _NO_VERSION)
-            last_key, result = b"", object()
-            for number, row in enumerate(rows):
-                if number % ROWS_PER_TURN == ROWS_PER_TURN - 1:
-                    share_gil()
-                if (key := view.read(row)) is None:
+            entries = self._entries.get(index, _NO_ENTRIES)
+            last_key: bytes | None = None
+            result: Lookup = None
+            missed: dict[bytes, Loaded] = {}
+            for number, key in enumerate(keys):
+                if key is None:
                     continue
-                if key != last_key:  # rows often share an entity, such as a ranking's customer
-                    last_key, result = key, (index, key)
-                    entry = self._entries.get(result)
+                if key is not last_key:
+                    last_key, entry = key, entries.get(key)
                     if entry is not None and _is_fresh(entry, version, cut, now, q, real_time):
                         result = entry
+                    elif (result := missed.get(key)) is None:
+                        result = missed[key] = Loaded(index, key)
+                        misses.append(result)
                 results[number * len(views) + index] = result
-                if not isinstance(result, CachedEntity):
-                    misses.append(result)
         return results, misses
 
     def _real_time(self, now: int) -> int:
@@ -128,19 +130,20 @@ class CellCache:
 
     def any(self, key: CacheKey) -> CachedEntity | None:
         """Returns the entry even if it has expired, or None if it is not cached."""
-        return self._entries.get(key)
+        return self._entries.get(key[0], _NO_ENTRIES).get(key[1])
 
     def clear(self) -> None:
         """Removes all entries, including expired ones."""
         with self._lock:
-            self._entries = OrderedDict()
+            self._entries = {}
             self._grow(-self.size)
 
     def evict(self, size: int) -> None:
         """Removes the oldest ``size`` bytes. The caller must hold the budget's lock."""
         freed = 0
-        while freed < size and self._entries:
-            freed += self._entries.pop(next(iter(self._entries))).size
+        while freed < size and (views := [each for each in self._entries.values() if each]):
+            entries = min(views, key=_oldest_read)
+            freed += entries.pop(next(iter(entries))).size
         self._grow(-freed)
 
     def _grow(self, size: int) -> None:
@@ -154,7 +157,7 @@ class CellCache:
 
     def put(
         self,
-        entries: dict[Any, CachedEntity],
+        entities: list[Loaded],
         limits: list[tuple[int, int]],
         read_number: int = 0,
     ) -> None:
@@ -167,17 +170,17 @@ class CellCache:
             return
         budget = self._budget
         with self._lock:
-            for key, entry in entries.items():
-                index: int = key[0]
-                ttl_us, max_age = limits[index]
-                self._add(key, entry, ttl_us, max_age, read_number)
+            for entity in entities:
+                if (entry := entity.entry) is not None:
+                    ttl_us, max_age = limits[entity.view]
+                    self._add(entity, entry, ttl_us, max_age, read_number)
             if budget.used_bytes > budget.max_bytes:
                 budget.make_room()
 
     def _add(
-        self, key: Any, entry: CachedEntity, ttl_us: int, max_age: int, read_number: int
+        self, entity: Loaded, entry: CachedEntity, ttl_us: int, max_age: int, read_number: int
     ) -> None:
-        entity_key: bytes = key[1]
+        entity_key = entity.key
         entry.size += len(entity_key)
         if entry.size > self._budget.max_bytes or not entry.coverage.is_published:
             return
@@ -188,13 +191,33 @@ class CellCache:
             since, expires = entry.origin.fetched, min(expires, entry.origin.until)
             hide_from_collector(entry.origin)
         entry.expires = stale_from if since < stale_from < expires else expires
-        if (old_entry := self._entries.get(key)) is not None:
+        if (entries := self._entries.get(entity.view)) is None:
+            entries = self._entries[entity.view] = OrderedDict()  # which finds its oldest quickly
+        if (old_entry := entries.get(entity_key)) is not None:
             if old_entry.read_number > read_number:
                 return
-            del self._entries[key]  # the new entry goes to the end
+            del entries[entity_key]  # the new entry goes to the end
             self._grow(-old_entry.size)
-        self._entries[key] = entry
+        entries[entity_key] = entry
         self._grow(entry.size)
+
+
+def _read_keys(view: KeyReader, rows: list[Mapping[str, Any]]) -> list[bytes | None]:
+    """Consecutive rows with the same entity, such as a ranking's customer, get the same object."""
+    keys: list[bytes | None] = []
+    last_key = b""
+    for number, row in enumerate(rows):
+        if number % ROWS_PER_TURN == ROWS_PER_TURN - 1:
+            share_gil()
+        key = view.read(row)
+        if key is not None and key != last_key:
+            last_key = key
+        keys.append(None if key is None else last_key)
+    return keys
+
+
+def _oldest_read(entries: dict[bytes, CachedEntity]) -> int:
+    return entries[next(iter(entries))].read_number
 
 
 def _is_fresh(

@@ -27,7 +27,7 @@ class DerivedEvaluator:
 
     def __init__(self, expr: Expr, schema: Mapping[str, DType], indexes: Mapping[str, int]) -> None:
         self._compute: Final = compile_row(expr, schema)
-        self._field: Final[str | None] = expr.name if isinstance(expr, Col) else None
+        self.field: Final[str | None] = expr.name if isinstance(expr, Col) else None
         features = list(feature_references(expr))
         self._names: Final = [f"@{feature}" for feature in features]
         self.inputs: Final = [indexes[feature] for feature in features]
@@ -36,8 +36,15 @@ class DerivedEvaluator:
         """Computes the feature for a request row at ``q``, given all earlier features."""
         return self.evaluate([values[index] for index in self.inputs], row, q)
 
+    def read_field(self, row: Row) -> ValueAndState:
+        """Returns a feature that is just the request's ``field``."""
+        value = row[self.field or ""]
+        return value, "empty" if value is None else "value"
+
     def evaluate(self, inputs: list[ValueAndState], row: Row, q: int) -> ValueAndState:
         """Like ``value``, but given only the inputs. An error in any of them propagates."""
+        if self.field is not None:
+            return self.read_field(row)
         if len(inputs):
             row = named = dict(row)
             for index, (value, state) in enumerate(inputs):
@@ -45,7 +52,7 @@ class DerivedEvaluator:
                     return UNKNOWN_VALUE
                 named[self._names[index]] = value
         try:
-            result = self._compute(row, q) if self._field is None else row[self._field]
+            result = self._compute(row, q)
         except ValueStateError:
             return UNKNOWN_VALUE
         return result, "value" if result is not None else _null_state(inputs)

@@ -154,11 +154,20 @@ class CachedEntity:
 @final
 @mypyc_attr(acyclic=True)
 class Loaded:
-    """An entity with the tier that has provided it. ``entry`` is None if none could."""
+    """An entity, by its view's index and its key, with the tier that has provided it.
 
-    def __init__(self, entry: CachedEntity | None, tier: str) -> None:
-        self.entry: Final = entry
-        self.tier: Final = tier
+    ``entry`` is None until one has. ``outdated`` is what a shared cache returned only because the
+    store is unavailable.
+    """
+
+    def __init__(
+        self, view: int, key: bytes, entry: CachedEntity | None = None, tier: str = _TIER_NONE
+    ) -> None:
+        self.view: Final = view
+        self.key: Final = key
+        self.entry = entry
+        self.tier = tier
+        self.outdated: CachedEntity | None = None
 
     def tier_name(self) -> str:
         """Returns the tier that responses and metrics name."""
@@ -170,7 +179,7 @@ class Loaded:
         return TIER_CACHE if self.tier == TIER_EXPIRED_CACHE else self.tier
 
 
-UNAVAILABLE: Final = Loaded(None, _TIER_NONE)
+UNAVAILABLE: Final = Loaded(0, b"")
 Lookup = CachedEntity | Loaded | None
 """A row's entity in one view: a cache hit, the result of a miss, or None for a null key."""
 
@@ -182,4 +191,4 @@ def entry_of(lookup: Lookup) -> CachedEntity | None:
 
 def as_loaded(lookup: Lookup) -> Loaded:
     """Returns a hit or a null key in the form of a miss."""
-    return lookup if isinstance(lookup, Loaded) else Loaded(lookup, TIER_CACHE)
+    return lookup if isinstance(lookup, Loaded) else Loaded(0, b"", lookup, TIER_CACHE)

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import logging
 from array import array
-from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from concurrent.futures import Future
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from time import monotonic
 from typing import Any, Literal, NoReturn, Protocol
@@ -137,17 +137,17 @@ class _CallNeeded(Exception):
     """Ends a read that must not wait."""
 
 
-@contextmanager
-def without_calls() -> Iterator[None]:
-    """Ends the ``with`` block, without an error, at the first call of a function."""
+def try_without_calls[T](read: Callable[[], T]) -> T | None:
+    """Returns the result of ``read``, or None as soon as it calls a function."""
 
     def refuse(*call: object) -> NoReturn:
         raise _CallNeeded
 
     token = ROW_RESOLVER.set(refuse)
     try:
-        with suppress(_CallNeeded):
-            yield
+        return read()
+    except _CallNeeded:
+        return None
     finally:
         ROW_RESOLVER.reset(token)
 

@@ -155,16 +155,28 @@ class Gatherer:
         out: ValueWriter,
     ) -> None:
         for number, feature in enumerate(self._features):
-            inputs = [_value_at(self._places[index], rows, own) for index in feature.inputs]
-            own[number] = feature.evaluate(inputs, request, time)
+            if feature.field is None:
+                inputs = [self._value(self._places[i], rows, own, request) for i in feature.inputs]
+                own[number] = feature.evaluate(inputs, request, time)
         for run in self._outputs:
             if run.view < 0:
                 for index in range(run.start, run.stop):
-                    value, state = own[index]
+                    value, state = self._own_value(index, own, request)
                     out.add(value, state)
             else:
-                row = rows[run.view]
-                out.copy_range(row.data, run.start, run.stop, row.objects)
+                out.copy_from_row(rows[run.view], run.start, run.stop)
+
+    def _value(
+        self, place: _Run, rows: list[FinishedRow], own: list[ValueAndState], request: Row
+    ) -> ValueAndState:
+        if place.view < 0:
+            return self._own_value(place.start, own, request)
+        return rows[place.view].value(place.start)
+
+    def _own_value(self, index: i64, own: list[ValueAndState], request: Row) -> ValueAndState:
+        """Most request features are plain fields, which are not worth a place in ``own``."""
+        feature = self._features[index]
+        return own[index] if feature.field is None else feature.read_field(request)
 
 
 def advanced_time(time: int, lookups: list[Lookup], start: int, stop: int) -> int:
@@ -183,7 +195,3 @@ def _merge_runs(places: list[_Run]) -> list[_Run]:
         else:
             runs.append(_Run(place.view, place.start))
     return runs
-
-
-def _value_at(place: _Run, rows: list[FinishedRow], own: list[ValueAndState]) -> ValueAndState:
-    return own[place.start] if place.view < 0 else rows[place.view].value(place.start)

@@ -1,3 +1,4 @@
+# compiled with mypyc
 """Loads the entities of rows with computed keys, with one store request per round of lookups."""
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from tondo.features.online.reads.cache import CacheKey
 from tondo.features.online.reads.computed_keys import KeyEvaluator
 from tondo.features.online.reads.degrading import Degrader
 from tondo.features.online.reads.derived import Row
-from tondo.features.online.reads.entries import UNAVAILABLE, Lookup
+from tondo.features.online.reads.entries import UNAVAILABLE, Loaded, Lookup
 from tondo.features.online.reads.gathering import advanced_time
 from tondo.features.online.reads.loading import EntityLoader
 from tondo.features.online.reads.views import ViewReader
@@ -97,14 +98,12 @@ class KeyedRead:
         return evaluator.set_key(row, values, time)
 
     def _fetch(self, misses: dict[int, CacheKey]) -> None:
-        places_by_time: dict[int, list[int]] = {}
-        for place in misses:
-            time = self._query_times[place // len(self._views)]
-            places_by_time.setdefault(time, []).append(place)
-        for time, places in places_by_time.items():
-            loaded = self._loader.fetch([misses[each] for each in places], self._clock(time), time)
-            for place in places:
-                self.lookups[place] = loaded[misses[place]]
+        misses_by_time: dict[int, dict[Any, Loaded]] = {}
+        for place, key in misses.items():
+            distinct = misses_by_time.setdefault(self._query_times[place // len(self._views)], {})
+            self.lookups[place] = distinct.setdefault(key, Loaded(key[0], key[1]))
+        for time, distinct in misses_by_time.items():
+            self._loader.fetch([*distinct.values()], self._clock(time), time)
 
     def _advance_time(self, number: int) -> bool:
         count, time = len(self._views), self._times[number]

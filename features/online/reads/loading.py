@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import TYPE_CHECKING, Final, final
 
 from tondo.features.algebra.rows import ALWAYS
 from tondo.features.errors import Unavailable
@@ -58,7 +58,8 @@ class EntityLoader:
         skew: SkewCheck | None,
     ) -> None:
         self._views: Final = views
-        self._keys: Final = [view.key for view in views]
+        readers = {tuple(view.key.names): view.key for view in views}  # keys are encoded once
+        self._keys: Final = [readers[tuple(view.key.names)] for view in views]
         self._key_names: Final = [view.view.event_key_columns for view in plan.views]
         self._has_shared_views: Final = len({view.id for view in views}) < len(views)
         self._store: Final = store
@@ -84,12 +85,12 @@ class EntityLoader:
         self.mask = dict(mask)
         self.cache.clear()
 
-    def look_up(self, rows: list[Row], now: int, query_time: int) -> tuple[list[Any], set[int]]:
+    def look_up(self, rows: list[Row], now: int, query_time: int) -> tuple[list[Lookup], set[int]]:
         """Returns what is cached for each row and view, and the numbers of rows with a miss."""
         lookups, misses = self.cache.look_up(self._keys, rows, now, query_time)
         numbers = set[int]()
         for index in range(len(lookups) if len(misses) else 0):
-            if isinstance(lookups[index], tuple):
+            if isinstance(lookups[index], Loaded):
                 numbers.add(index // len(self._views))
         return lookups, numbers
 
@@ -97,10 +98,7 @@ class EntityLoader:
         """Returns the entity of each row and view, with one request to the store at most."""
         lookups, misses = self.cache.look_up(self._keys, rows, now, query_time)
         if len(misses):
-            loaded = self.fetch(misses, now, query_time)
-            for index, lookup in enumerate(lookups):
-                if isinstance(lookup, tuple):
-                    lookups[index] = loaded[lookups[index]]
+            self.fetch(misses, now, query_time)
         return lookups
 
     def count_tiers(self, lookups: list[Lookup]) -> None:
@@ -119,30 +117,28 @@ class EntityLoader:
         if fetched:
             self._tier_counts[TIER_STORE] += fetched
 
-    def fetch(self, misses: list[Any], now: int, query_time: int) -> dict[Any, Loaded]:
-        """Reads entities with one request to the store and caches them, by their ``CacheKey``."""
-        mask, read_number = self.mask, next(self._read_numbers)
-        fetch = Fetch(self._views, misses, self._clock.now() if self._is_replay else now)
-        wanted = fetch.wanted
+    def fetch(self, misses: list[Loaded], now: int, query_time: int) -> None:
+        """Fills in the misses with one request to the store, and caches them."""
+        mask, read_number, wanted = self.mask, next(self._read_numbers), misses
+        asked_at = self._clock.now() if self._is_replay else now
         if self._is_replay and self.cache.is_used:
-            down = self._record_versions({miss[0] for miss in misses}, read_number)
-            fetch.wanted = {miss: key for miss, key in wanted.items() if key[0] not in down}
-        results = self._read_store(list(fetch.wanted.values()), query_time)
+            down = self._record_versions({miss.view for miss in misses}, read_number)
+            wanted = [miss for miss in misses if self._views[miss.view].id not in down]
+        fetch = Fetch(self._views, wanted, asked_at)
+        results = self._read_store(fetch.keys(), query_time)
         apply_mask = self._apply_mask if mask else None
         for index, version in fetch.decode(results, now, self._skew, apply_mask, self._changes):
             if version is not None and not self._is_replay:
                 self.cache.record_version(index, version, read_number)
-        self.cache.put(fetch.entries, self._cache_limits, read_number)
-        loaded: dict[Any, Loaded] = {}
-        for miss in wanted:
-            if (entry := fetch.entries.get(miss)) is not None:
-                loaded[miss] = Loaded(entry, TIER_STORE)
-            else:
-                old_entries = self.cache.any(miss), fetch.outdated.get(miss)
-                loaded[miss] = self._fallback.load(miss[0], miss[1], query_time, old_entries)
+        self.cache.put(wanted, self._cache_limits, read_number)
+        for miss in misses:
+            if miss.entry is None:
+                expired = self.cache.any((miss.view, miss.key)), miss.outdated
+                miss.entry, miss.tier = self._fallback.load(
+                    miss.view, miss.key, query_time, expired
+                )
         if mask is not self.mask:  # the cells may predate an erasure that just finished
             self.cache.clear()
-        return loaded
 
     def _record_versions(self, view_indexes: set[int], read_number: int) -> list[str]:
         """Records each view's current version in the cache; returns the unavailable views' ids.

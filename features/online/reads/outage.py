@@ -23,7 +23,6 @@ from tondo.features.online.reads.entries import (
     TIER_EXPIRED_CACHE,
     TIER_SNAPSHOT,
     CachedEntity,
-    Loaded,
 )
 from tondo.features.online.reads.views import ViewReader
 from tondo.features.online.store import OnlineReads
@@ -76,19 +75,19 @@ class OutageFallback(NamedTuple):
 
     def load(
         self, index: int, key: bytes, query_time: int, expired: Iterable[CachedEntity | None]
-    ) -> Loaded:
-        """Chooses between the snapshot and the ``expired`` entries of caches, for one view."""
+    ) -> tuple[CachedEntity | None, str]:
+        """Returns the snapshot's entry or an ``expired`` one of a cache, with its tier."""
         cached = max(filter(None, expired), key=attrgetter("since"), default=None)
         entry = cached if cached and self._is_recent(cached, query_time) else None
         if self.snapshot is None or (entry and self._covers_windows(index, entry, query_time)):
-            return Loaded(entry, TIER_EXPIRED_CACHE)
+            return entry, TIER_EXPIRED_CACHE
         stored = _read_snapshot_entry(self.snapshot, self.views[index], key, query_time)
         if (stored := stored and self.mask(index, key, stored)) is None:
-            return Loaded(entry, TIER_EXPIRED_CACHE)
+            return entry, TIER_EXPIRED_CACHE
         if cached is None or max(cached.coverage.through, cached.coverage.floor) >= query_time:
-            return Loaded(stored, TIER_SNAPSHOT)
+            return stored, TIER_SNAPSHOT
         # The cached entry is too stale to serve directly, but it may be newer than the snapshot.
-        return Loaded(max(stored, cached, key=attrgetter("coverage.through")), TIER_SNAPSHOT)
+        return max(stored, cached, key=attrgetter("coverage.through")), TIER_SNAPSHOT
 
     def _is_recent(self, entry: CachedEntity, query_time: int) -> bool:
         if self.limits.max_staleness is None:

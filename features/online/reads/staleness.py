@@ -1,3 +1,4 @@
+# compiled with mypyc
 """Marks values as ``stale`` once a deadline has passed. The values themselves do not change."""
 
 from __future__ import annotations
@@ -74,14 +75,14 @@ class FreshnessCheck:
     def read_ready(self, rows: list[Any], query_time: int) -> ServedBlock | Collection[int]:
         """Like ``FeatureReader.read_ready``."""
         result = self._reader.read_ready(rows, query_time)
-        return self._check(result, query_time) if type(result) is ServedBlock else result
+        return self._check(result, query_time) if isinstance(result, ServedBlock) else result
 
     def _check(self, block: ServedBlock, query_time: int) -> ServedBlock:
         freshness, fresh_until, _ = self._state
         if freshness is self._latest.value and query_time <= fresh_until:
             return block
         deadlines = self._passed_deadlines(query_time)
-        rows = (self._mark(row, deadlines) for row in (block if deadlines else ()))
+        rows = [self._mark(row, deadlines) for row in block] if deadlines else []
         return block.patch({number: row for number, row in enumerate(rows) if row is not None})
 
     def _passed_deadlines(self, query_time: int) -> list[Deadline]:

@@ -21,7 +21,7 @@ from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.cache import CacheBudget, CellCache
-from tondo.features.online.reads.entries import CachedEntity, Coverage
+from tondo.features.online.reads.entries import CachedEntity, Coverage, Loaded
 from tondo.features.online.reads.invalidation import ChangeFeed
 from tondo.features.online.served import Position
 from tondo.features.online.store import Version
@@ -115,7 +115,7 @@ def test_expiry_is_jittered() -> None:
     cache = cache_of()
     keys = [b"%d" % i for i in range(300)]
     for key in keys:
-        cache.put({(0, key): entry(1_000)}, LIMITS)
+        cache.put([Loaded(0, key, entry(1_000))], LIMITS)
     ends = [lives(cache, key, 1_000, LIFE) for key in keys]
     assert min(ends) >= LIFE * 9 // 10
     assert max(ends) <= LIFE
@@ -125,8 +125,8 @@ def test_expiry_is_jittered() -> None:
 def test_absent_entities_live_shorter() -> None:
     """A tenth: who was not there may come any time."""
     cache = cache_of()
-    cache.put({(0, b"k"): entry(0)}, LIMITS)
-    cache.put({(0, b"n"): entry(0, found=False)}, LIMITS)
+    cache.put([Loaded(0, b"k", entry(0))], LIMITS)
+    cache.put([Loaded(0, b"n", entry(0, found=False))], LIMITS)
     assert LIFE * 9 // 100 <= lives(cache, b"n", 0, LIFE) <= LIFE // 10
     assert lives(cache, b"k", 0, LIFE) >= LIFE * 9 // 10
 
@@ -135,21 +135,21 @@ def test_the_cache_is_bounded() -> None:
     """The oldest goes when it is full; one that is put again is new; a life of 0 keeps nothing."""
     cache = cache_of(capacity=3)
     for key in (b"1", b"2", b"3", b"1", b"4"):
-        cache.put({(0, key): entry(0)}, LIMITS)
+        cache.put([Loaded(0, key, entry(0))], LIMITS)
     held = [bool(cache.any((0, key))) for key in (b"1", b"2", b"3", b"4")]
     assert held == [True, False, True, True]
     nothing = cache_of(life=0)
-    nothing.put({(0, b"1"): entry(0)}, LIMITS)
+    nothing.put([Loaded(0, b"1", entry(0))], LIMITS)
     assert nothing.any((0, b"1")) is None
 
 
 def test_the_cache_never_serves_across_versions() -> None:
     """Once a view was seen in another version, newer or not, the others answer the past only."""
     cache = cache_of(0, 1)
-    cache.put({(0, b"a"): entry(0, version=1, cut=10)}, LIMITS)
-    cache.put({(1, b"a"): entry(0, version=1, cut=10)}, LIMITS)
+    cache.put([Loaded(0, b"a", entry(0, version=1, cut=10))], LIMITS)
+    cache.put([Loaded(1, b"a", entry(0, version=1, cut=10))], LIMITS)
     cache.record_version(0, Version("v", 2, 50))
-    cache.put({(0, b"b"): entry(0, version=2, cut=50)}, LIMITS)
+    cache.put([Loaded(0, b"b", entry(0, version=2, cut=50))], LIMITS)
     assert cache.get_fresh((0, b"a"), 1, 99) is None
     assert cache.get_fresh((0, b"a"), 1, 50) is None
     assert cache.get_fresh((0, b"a"), 1, 49) is not None
