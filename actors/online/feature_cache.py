@@ -18,7 +18,8 @@ import ray
 from tondo.actors.detached import NAMESPACE, detached_actor
 from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError, Unavailable
-from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
+from tondo.features.online.entity_cells import EntityCells
+from tondo.features.online.store import EntityKey, OnlineReads, Version
 from tondo.features.system import fibers
 from tondo.features.system.breaker import Breaker
 from tondo.features.system.clock import Clock

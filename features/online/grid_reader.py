@@ -14,6 +14,7 @@ from tondo.features.batch.timeline import format_time
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import FOREVER
 from tondo.features.online.blocks import ServedBlock
+from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.freshness import Freshness
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.derived import Row
@@ -22,7 +23,7 @@ from tondo.features.online.reads.outage import MIN_IDLE_TIME_US
 from tondo.features.online.reads.staleness import LatestFreshness, StaleMarker
 from tondo.features.online.scanning import watermark
 from tondo.features.online.served import Served
-from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
+from tondo.features.online.store import EntityKey, OnlineReads, Version
 from tondo.features.online.view_ids import first_version_number, view_id
 
 if TYPE_CHECKING:

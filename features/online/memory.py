@@ -8,17 +8,10 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 from tondo.features.online import catalog
 from tondo.features.online.catalog import Entries, TailFile, VersionEntry
+from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.loading.tail_layers import TailUpdate
 from tondo.features.online.scanning import ScannableStore
-from tondo.features.online.store import (
-    Cell,
-    EntityCells,
-    EntityKey,
-    Head,
-    OnlineStore,
-    TailSummary,
-    Version,
-)
+from tondo.features.online.store import Cell, EntityKey, Head, OnlineStore, TailSummary, Version
 
 
 class MemoryStore(OnlineStore, ScannableStore):

@@ -5,12 +5,13 @@ from __future__ import annotations
 
 import struct
 from functools import lru_cache
+from typing import Final
 from zlib import crc32
 
 from tondo.features.errors import DamagedData
 from tondo.features.online.store import Head
 
-CRC32_RESIDUE = 0x2144DF1C
+CRC32_RESIDUE: Final = 0x2144DF1C
 """The constant CRC-32 of any data with its own CRC-32 appended."""
 
 _HEAD_STRUCT = struct.Struct("<qq?q")
@@ -27,7 +28,7 @@ def unseal_cell(key: bytes, raw: bytes, description: str) -> bytes:
     """Verifies and strips a cell's checksum. Raises DamagedData if it does not match."""
     if crc32(raw, crc32(key)) != CRC32_RESIDUE:
         raise damaged_data_error(description)
-    return raw[:-4]
+    return raw[: len(raw) - 4]
 
 
 def pack_head(head: Head) -> bytes:

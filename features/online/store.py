@@ -11,8 +11,10 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Protocol
+
+from tondo.features.online.entity_cells import EntityCells
 
 EntityKey = tuple[str, bytes]
 """A (view id, encoded entity key) pair. The view id has the form ``name@fingerprint``."""
@@ -93,21 +95,6 @@ class CacheOrigin:
     fetched: int
     until: int
     is_outdated: bool = False
-
-
-@dataclass(slots=True)  # creating frozen ones takes three times as long, and requests create many
-class EntityCells:
-    """An entity's stored cells in one view; ``heads`` and ``positions`` are by partition.
-
-    ``version`` is None if the view was never published. An absent cell is None. A result from a
-    shared cache has an ``origin``, which comparisons ignore.
-    """
-
-    version: Version | None = None
-    tail: bytes | None = None
-    heads: tuple[bytes | None, ...] = ()
-    positions: tuple[Head, ...] = ()
-    origin: CacheOrigin | None = field(default=None, compare=False)
 
 
 class OnlineReads(Protocol):

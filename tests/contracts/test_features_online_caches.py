@@ -11,8 +11,9 @@ from hypothesis import given
 from tests.support.features.online_promises import OnlineStorePromises
 from tests.support.features.online_scripts import Script, run_beside, scripts
 from tondo.features.durations import SECOND
+from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.store import EntityCells, OnlineReads, OnlineStore, Version
+from tondo.features.online.store import OnlineReads, OnlineStore, Version
 from tondo.features.online.tiers.cached import CachedReads, MemoryTier
 from tondo.features.testing import ManualClock
 

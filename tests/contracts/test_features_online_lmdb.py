@@ -14,8 +14,9 @@ import pytest
 
 from tests.support.paths import ROOT
 from tondo.features.errors import DamagedData, NotFound, Unavailable
+from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.lmdb import CopiedStore, LmdbStore, share
-from tondo.features.online.store import EntityCells, Head, Version
+from tondo.features.online.store import Head, Version
 from tondo.features.system.storage import local_storage
 
 VIEW = "carrier@1a2b3c"

@@ -34,9 +34,10 @@ from tondo.features.online.cassandra import CassandraOptions, CassandraStore, Da
 from tondo.features.online.cassandra.cells import StoredPosition, new_tail_name
 from tondo.features.online.cassandra.ledger import VersionPart
 from tondo.features.online.catalog import with_head
+from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.loading.tail_layers import TailUpdate
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.store import EntityCells, Head, OnlineStore, Version
+from tondo.features.online.store import Head, OnlineStore, Version
 from tondo.features.system.clock import SystemClock
 from tondo.features.testing import ManualClock
 

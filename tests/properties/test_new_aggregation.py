@@ -14,9 +14,10 @@ from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.language import aggregation_kinds
+from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.reads.views import ViewReader
-from tondo.features.online.store import EntityCells, Head, Version
+from tondo.features.online.store import Head, Version
 
 MODULE = "tondo.features.aggregations.spread"
 SOURCE = """

@@ -11,6 +11,7 @@ from itertools import islice
 from typing import Any, Final
 from zlib import crc32
 
+from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.scanning import hashed_key_error
 from tondo.features.online.sealing import (
     CRC32_RESIDUE,
@@ -20,7 +21,7 @@ from tondo.features.online.sealing import (
     unpack_head,
     unseal_cell,
 )
-from tondo.features.online.store import Cell, EntityCells, Head, Version
+from tondo.features.online.store import Cell, Head, Version
 
 _MAX_KEY_BYTES: Final = 511  # LMDB's limit
 _POSITION_KEY = bytes(_MAX_KEY_BYTES)  # the key of a head's position; no cell has it

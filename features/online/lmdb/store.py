@@ -26,6 +26,7 @@ import lmdb
 from tondo.features.errors import DamagedData
 from tondo.features.online import catalog
 from tondo.features.online.catalog import Entries, TailFile, VersionEntry
+from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.lmdb import files
 from tondo.features.online.lmdb.cells import (
     HeadFile,
@@ -42,7 +43,6 @@ from tondo.features.online.scanning import ScannableStore
 from tondo.features.online.sealing import damaged_data_error
 from tondo.features.online.store import (
     Cell,
-    EntityCells,
     EntityKey,
     Head,
     OnlineStore,

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from tondo.features.errors import Unavailable
+from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.placement.locator import Locator, Placement
-from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
+from tondo.features.online.store import EntityKey, OnlineReads, Version
 
 _MAX_ATTEMPTS = 8
 

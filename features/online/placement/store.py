@@ -21,21 +21,14 @@ from typing import NamedTuple, cast
 
 from tondo.features.errors import Conflict, DamagedData, Unavailable
 from tondo.features.online.catalog import TailFile, VersionEntry
+from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.loading.tail_parts import PartWriter, SupportsTailParts, TailPart
 from tondo.features.online.placement import markers
 from tondo.features.online.placement.locator import Location, Placement, unconfigured_store_error
 from tondo.features.online.placement.markers import Destination
 from tondo.features.online.placement.reads import PlacedReads
 from tondo.features.online.scanning import ScannableStore
-from tondo.features.online.store import (
-    Cell,
-    EntityCells,
-    EntityKey,
-    Head,
-    OnlineStore,
-    TailSummary,
-    Version,
-)
+from tondo.features.online.store import Cell, EntityKey, Head, OnlineStore, TailSummary, Version
 from tondo.features.online.view_ids import first_version_number
 
 _log = logging.getLogger("tondo.features")

@@ -14,9 +14,9 @@ from tondo.features.online.store import STORE_TIER
 from tondo.features.system.interpreter import share_gil
 
 if TYPE_CHECKING:
+    from tondo.features.online.entity_cells import EntityCells
     from tondo.features.online.reads.invalidation import ChangeFeed
     from tondo.features.online.reads.skew import SkewCheck
-    from tondo.features.online.store import EntityCells
 
 Mask = Callable[[int, bytes, CachedEntity], CachedEntity | None]
 """Takes a view's index, a key and its entry, and returns what may be served of it."""

@@ -27,11 +27,12 @@ if TYPE_CHECKING:
     from collections import Counter
 
     from tondo.features.definitions.plan import ServicePlan
+    from tondo.features.online.entity_cells import EntityCells
     from tondo.features.online.reads.erasure_mask import ErasureMask
     from tondo.features.online.reads.invalidation import ChangeFeed
     from tondo.features.online.reads.outage import AgeLimits
     from tondo.features.online.reads.skew import SkewCheck
-    from tondo.features.online.store import EntityCells, EntityKey, OnlineReads
+    from tondo.features.online.store import EntityKey, OnlineReads
     from tondo.features.system.clock import Clock
 
 

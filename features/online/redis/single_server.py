@@ -22,6 +22,7 @@ import redis
 from tondo.features.errors import DamagedData
 from tondo.features.online import catalog
 from tondo.features.online.catalog import TailFile, VersionEntry
+from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.loading.tail_layers import TailUpdate
 from tondo.features.online.loading.tail_parts import PartWriter, TailPart
 from tondo.features.online.redis import versions
@@ -40,15 +41,7 @@ from tondo.features.online.redis.versions import (
 )
 from tondo.features.online.scanning import ScannableStore
 from tondo.features.online.sealing import damaged_data_error, unseal_cell
-from tondo.features.online.store import (
-    Cell,
-    EntityCells,
-    EntityKey,
-    Head,
-    OnlineStore,
-    TailSummary,
-    Version,
-)
+from tondo.features.online.store import Cell, EntityKey, Head, OnlineStore, TailSummary, Version
 
 _NO_VERSIONS = StoredVersions()
 _SCAN_BATCH_SIZE = 500

@@ -11,7 +11,8 @@ from typing import NamedTuple
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData, Unavailable
-from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
+from tondo.features.online.entity_cells import EntityCells
+from tondo.features.online.store import EntityKey, OnlineReads, Version
 from tondo.features.online.tiers.breaker import (
     BATCH_SIZE,
     read_in_batches,

@@ -17,6 +17,7 @@ from zlib import crc32
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online import catalog
+from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.reads.cache import jittered_ttl
 from tondo.features.online.reads.invalidation import ChangeFeed
 from tondo.features.online.sealing import (
@@ -29,7 +30,6 @@ from tondo.features.online.sealing import (
 from tondo.features.online.store import (
     STORE_TIER,
     CacheOrigin,
-    EntityCells,
     EntityKey,
     Head,
     OnlineReads,

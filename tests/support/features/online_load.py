@@ -16,7 +16,8 @@ from tests.servers.process import ServerProcess
 from tests.support.app.installation import wait_until
 from tests.support.features.online_promises import FIRST, VIEW, one, published
 from tondo.features.errors import Unavailable
-from tondo.features.online.store import EntityCells, Head, OnlineStore, Version
+from tondo.features.online.entity_cells import EntityCells
+from tondo.features.online.store import Head, OnlineStore, Version
 
 KEYS = [b"key %d" % i for i in range(20)]
 STREAMED = Version("other@1", 1, 0, 1)

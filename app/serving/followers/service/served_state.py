@@ -18,9 +18,9 @@ from tondo.app.serving.followers.results import FollowedView
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import SECOND
 from tondo.features.online.copying.changes import Epochs
+from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.placement.store import PlacedStore
 from tondo.features.online.scanning import probe, watermark
-from tondo.features.online.store import EntityCells
 from tondo.serving.arms.split import strip_arm_suffix
 from tondo.serving.models.desired import DesiredState, load_state, with_dependencies
 from tondo.training.package.manifest import parse_manifest

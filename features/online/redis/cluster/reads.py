@@ -13,6 +13,7 @@ from typing import Any
 
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online.catalog import part_names
+from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.redis.cluster.nodes import ClusterNodes, Command
 from tondo.features.online.redis.cluster.records import VIEW_PREFIX, ViewRecord, ViewRecords
 from tondo.features.online.redis.cluster.scripts import ERASURE_FIELD, STAMP_FIELD
@@ -21,7 +22,7 @@ from tondo.features.online.redis.queries import ViewQuery, entry_at
 from tondo.features.online.redis.scripts import CELL_FIELD_PREFIX, MARKER_FIELD
 from tondo.features.online.redis.versions import MAX_ATTEMPTS, contention_error
 from tondo.features.online.sealing import damaged_data_error
-from tondo.features.online.store import EntityCells, EntityKey
+from tondo.features.online.store import EntityKey
 
 
 def read_entities(

@@ -12,6 +12,7 @@ import redis
 from tondo.features.errors import Conflict
 from tondo.features.online import catalog
 from tondo.features.online.catalog import TailFile, VersionEntry
+from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.loading.tail_layers import TailUpdate
 from tondo.features.online.loading.tail_parts import PartWriter, TailPart
 from tondo.features.online.redis.cluster.erasure import ClusterErasure, is_rewrite_pending
@@ -25,15 +26,7 @@ from tondo.features.online.redis.erasure import describe_remains
 from tondo.features.online.redis.parts import check_cell_count
 from tondo.features.online.redis.versions import TAIL, BatchLimits
 from tondo.features.online.scanning import ScannableStore
-from tondo.features.online.store import (
-    Cell,
-    EntityCells,
-    EntityKey,
-    Head,
-    OnlineStore,
-    TailSummary,
-    Version,
-)
+from tondo.features.online.store import Cell, EntityKey, Head, OnlineStore, TailSummary, Version
 
 
 class ClusterStore(OnlineStore, ScannableStore):
