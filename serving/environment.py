@@ -32,7 +32,7 @@ _BASE_ENV: Mapping[str, str] = {
     # first. HAProxy works without the manager, so long timeouts are better on a busy machine.
     "RAY_SERVE_PROXY_READY_CHECK_TIMEOUT_S": "60",
     "RAY_SERVE_PROXY_HEALTH_CHECK_TIMEOUT_S": "60",
-    # HAProxy ends with its manager. Serve replaces a manager that has died after three checks.
+    # Routes need a manager to change. Serve replaces one that has died after three checks.
     "RAY_SERVE_PROXY_HEALTH_CHECK_PERIOD_S": "2",
 }
 
@@ -77,7 +77,7 @@ def serve_environment(
     stats_port: int = 8404,
     ports: tuple[int, int] = (30000, 31000),
     fallback_ports: tuple[int, int] = (8500, 9500),
-    threads: int = 1,
+    threads: int = 0,
 ) -> dict[str, str]:
     """Returns the environment variables for the Ray head, Serve controller and replicas.
 

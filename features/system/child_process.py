@@ -10,16 +10,13 @@ import sysconfig
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from weakref import WeakSet
 
 import psutil
 
 from tondo.features.system.process_tree import kill_tree
 from tondo.features.system.telemetry import NO_TELEMETRY_ENV
-
-if TYPE_CHECKING:
-    from asyncio.subprocess import Process
 
 _INHERITED_VARIABLES = (
     "CUDA_VISIBLE_DEVICES",
@@ -97,22 +94,6 @@ def with_tondo_on_path(environ: Mapping[str, str]) -> dict[str, str]:
     if folder in paths or folder in {sysconfig.get_path("purelib"), sysconfig.get_path("platlib")}:
         return dict(environ)
     return {**environ, "PYTHONPATH": os.pathsep.join(filter(None, [*paths, folder]))}
-
-
-async def end_with_parent(child: Process) -> None:
-    """Waits for a child process and ensures that it dies with the parent, even on SIGKILL.
-
-    A shell waits for EOF on a pipe that only this process holds open.
-    """
-    import asyncio
-
-    watchdog = await asyncio.create_subprocess_exec(
-        "/bin/sh", "-c", f"read _; kill -9 {child.pid}", stdin=asyncio.subprocess.PIPE
-    )
-    await child.wait()
-    with suppress(ProcessLookupError):
-        watchdog.kill()  # before another process gets the child's id
-    await watchdog.wait()
 
 
 def child_environment(packages_folder: Path | None) -> dict[str, str]:

@@ -14,7 +14,6 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from traceback import walk_stack
 from typing import TYPE_CHECKING, Any, Protocol
@@ -29,12 +28,15 @@ from tondo.features.system.ray_token import ensure_private_token
 if TYPE_CHECKING:
     from ssl import SSLContext
 
+    import psutil
+
 _HAPROXY_RULES_PATH = Path(__file__).parents[2] / "configs" / "haproxy.cfg"
 _LOOPBACK_BY_WILDCARD = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 """Maps wildcard bind addresses to loopback addresses."""
 _HAPROXY_START_S = 0.08
 """The time within which a new HAProxy process usually listens."""
 _HAPROXY_REFRESH_S = 1.0
+_ADOPTED_POLL_S = 0.1
 _RECOVERY_TIMEOUT_S = 120.0
 """How long a restarted Serve controller waits for a replica that may be hanging."""
 _SPILL_VARIABLES = ("RAY_object_spilling_directory", "RAY_object_spilling_config")
@@ -131,10 +133,30 @@ def start_private_ray(**options: Any) -> Any:
     return ray.init(address="local", include_dashboard=False, **options)
 
 
-class HAProxyCompanion(Protocol):
-    """Configures a node's HAProxy, and reads the log that all its processes write to ``log_fd``."""
+@dataclass(frozen=True, slots=True)
+class HAProxyNode:
+    """A node's ``address``, and where its HAProxy listens and keeps its files.
 
-    log_fd: int
+    ``running_since`` is when an HAProxy started that has outlived its manager (UTC µs).
+    """
+
+    address: str
+    host: str
+    port: int
+    folder: Path
+    threads: int
+    raylet_pid: int
+    running_since: int | None
+
+
+class HAProxyCompanion(Protocol):
+    """Configures a node's HAProxy, and reads the log that its threads write to ``log_fds``."""
+
+    log_fds: list[int]
+
+    def guard(self, pid: int) -> None:
+        """Has an HAProxy process ended with the node, even if its manager is dead by then."""
+        ...
 
     def refresh(self) -> None:
         """Updates what ``configure`` depends on. Called every second, in a thread."""
@@ -149,25 +171,52 @@ class HAProxyCompanion(Protocol):
         ...
 
 
-def prepare_haproxy(accompany: Callable[[str, str, int], HAProxyCompanion] | None = None) -> None:
-    """Patches Serve to run HAProxy with configs/haproxy.cfg and restart it on failure.
+class _AdoptedProcess:
+    """An HAProxy that another manager has started, with what Serve uses of a subprocess."""
+
+    _stdout_path = _stderr_path = ""
+
+    def __init__(self, process: psutil.Process) -> None:
+        self._process, self.pid = process, process.pid
+
+    @property
+    def returncode(self) -> int | None:
+        import psutil
+
+        with suppress(psutil.NoSuchProcess):
+            if self._process.is_running() and self._process.status() != psutil.STATUS_ZOMBIE:
+                return None
+        return -1
+
+    def kill(self) -> None:
+        self._process.kill()
+
+    async def wait(self) -> None:
+        import asyncio
+
+        while self.returncode is None:  # only a parent is notified
+            await asyncio.sleep(_ADOPTED_POLL_S)
+
+
+def prepare_haproxy(accompany: Callable[[HAProxyNode], HAProxyCompanion]) -> None:
+    """Patches Serve to run HAProxy with configs/haproxy.cfg, and to keep its port open.
 
     The Serve controller calls this at startup. Serve does not support custom HAProxy rules, takes
-    30 s to detect a dead HAProxy, and starts the replacement without routes. It also leaves HAProxy
-    running after ``ray stop``, which blocks the port.
+    30 s to detect a dead HAProxy, and starts the replacement without routes. It also ends HAProxy
+    with a manager that has died, or else leaves it running after ``ray stop``.
 
-    ``accompany`` is called on each node with its address, and HAProxy's host and port. It is needed
-    because Serve gives HAProxy no certificates and binds its status pages to all interfaces, and
-    because Serve's own request metrics lack a model label and drop datagrams under load.
+    ``accompany`` is called on each node. It is needed because Serve gives HAProxy no certificates
+    and binds its status pages to all interfaces, and because Serve's own request metrics lack a
+    model label and drop datagrams under load.
     """
     import asyncio
 
+    import psutil
     from ray._private.utils import get_num_cpus
     from ray.serve._private import haproxy
     from ray.util import get_node_ip_address
     from ray.util.metrics import Counter
 
-    from tondo.features.system.child_process import end_with_parent
     from tondo.features.system.files import atomic_write
 
     class SupervisedHAProxy(haproxy.HAProxyApi):  # type: ignore[misc]
@@ -182,19 +231,36 @@ def prepare_haproxy(accompany: Callable[[str, str, int], HAProxyCompanion] | Non
             self._proc: Any = None
             self._replace_lock = asyncio.Lock()
             self._monitor_tasks: set[asyncio.Task[None]] = set()
-            self._guards: set[asyncio.Task[None]] = set()
             self._restart_counter = Counter(
                 "tondo_haproxy_restarts_total", "Number of HAProxy restarts"
             )
             self._base_config = self._final_config = ""
-            self._companion: HAProxyCompanion | None = None
-            if accompany is not None:
-                host = _LOOPBACK_BY_WILDCARD.get(self.cfg.frontend_host, self.cfg.frontend_host)
-                self._companion = accompany(get_node_ip_address(), host, self.cfg.frontend_port)
-                # Serve has no option to pass a file to HAProxy, the only program that it runs here.
-                inherited_fds = (self._companion.log_fd,)
-                spawn = partial(asyncio.create_subprocess_exec, pass_fds=inherited_fds)
-                asyncio.create_subprocess_exec = spawn
+            self.cfg.enable_so_reuseport |= self.cfg.nbthread > 1  # each thread has its own sockets
+            self._companion = accompany(self._describe_node())
+            # Serve has no options for starting HAProxy, the only program that it runs here.
+            spawn = asyncio.create_subprocess_exec
+
+            async def spawn_guarded(*command: Any, **files: Any) -> Any:
+                inherited = self._companion.log_fds
+                process = await spawn(*command, **files, pass_fds=inherited, start_new_session=True)
+                self._companion.guard(process.pid)
+                return process
+
+            asyncio.create_subprocess_exec = spawn_guarded
+
+        def _describe_node(self) -> HAProxyNode:
+            processes = psutil.process_iter(["name", "create_time"])
+            survivors = [p for p in processes if p.info["name"] == "haproxy"]
+            starts = [p.info["create_time"] for p in survivors if self._is_our_haproxy(p.pid)]
+            return HAProxyNode(
+                address=get_node_ip_address(),
+                host=_LOOPBACK_BY_WILDCARD.get(self.cfg.frontend_host, self.cfg.frontend_host),
+                port=self.cfg.frontend_port,
+                folder=Path(self.config_file_path).parent,
+                threads=self.cfg.nbthread,
+                raylet_pid=os.getppid(),
+                running_since=int(max(starts) * 1e6) if starts else None,
+            )
 
         def _generate_config_file_internal(self) -> None:
             # A process that is starting must never read Serve's version, which has no TLS.
@@ -205,23 +271,34 @@ def prepare_haproxy(accompany: Callable[[str, str, int], HAProxyCompanion] | Non
                 super()._generate_config_file_internal()
             finally:
                 self.config_file_path = str(path)
-            log_fd = None if self._companion is None else self._companion.log_fd
-            self._base_config = text = with_rules(draft.read_text(), log_fd)
-            self._final_config = self._companion.configure(text) if self._companion else text
+            self._base_config = with_rules(draft.read_text())
+            self._final_config = self._companion.configure(self._base_config)
             with atomic_write(path) as temp_path:
                 temp_path.write_text(self._final_config)
 
         async def start(self) -> None:
-            await super().start()
-            if self._companion is not None:
-                self._monitor_tasks.add(asyncio.create_task(self._follow(self._companion)))
+            if (pid := await self._get_running_pid()) is None:
+                await super().start()
+            else:  # it keeps its routes until the controller has sent them again
+                self._proc = _AdoptedProcess(psutil.Process(pid))
+                self._monitor(self._watch(self._proc))
+            self._monitor(self._follow(self._companion))
+
+        async def reload(self) -> None:
+            if self._base_config or self.backend_configs:
+                await super().reload()
+
+        def _monitor(self, work: Any) -> None:
+            self._monitor_tasks.add(task := asyncio.create_task(work))
+            task.add_done_callback(self._monitor_tasks.discard)
 
         async def _follow(self, companion: HAProxyCompanion) -> None:
             while True:
                 await asyncio.sleep(_HAPROXY_REFRESH_S)
                 try:
                     await asyncio.to_thread(companion.refresh)
-                    if companion.configure(self._base_config) != self._final_config:
+                    base = self._base_config
+                    if base and companion.configure(base) != self._final_config:
                         await self.reload()
                 except OSError as error:
                     haproxy.logger.error(f"HAProxy's files cannot be updated: {error}")
@@ -231,12 +308,7 @@ def prepare_haproxy(accompany: Callable[[str, str, int], HAProxyCompanion] | Non
 
         async def _start_and_wait_for_haproxy(self, *arguments: str, **options: Any) -> Any:
             process = await super()._start_and_wait_for_haproxy(*arguments, **options)
-            for tasks, supervise in (
-                (self._monitor_tasks, self._watch),
-                (self._guards, end_with_parent),
-            ):
-                tasks.add(task := asyncio.create_task(supervise(process)))
-                task.add_done_callback(tasks.discard)
+            self._monitor(self._watch(process))
             return process
 
         async def _wait_for_hap_availability(
@@ -257,8 +329,7 @@ def prepare_haproxy(accompany: Callable[[str, str, int], HAProxyCompanion] | Non
         async def stop(self) -> None:
             for task in self._monitor_tasks:
                 task.cancel()
-            if self._companion is not None:
-                await asyncio.to_thread(self._companion.close)
+            await asyncio.to_thread(self._companion.close)
             await super().stop()
 
         async def _watch(self, process: Any) -> None:
@@ -278,6 +349,8 @@ def prepare_haproxy(accompany: Callable[[str, str, int], HAProxyCompanion] | Non
                 f"HAProxy (pid={old_process.pid}) has died or cannot reload: restarting"
             )
             self._restart_counter.inc()
+            if not self._base_config:  # the file has the descriptors of the previous manager
+                self._generate_config_file_internal()
             live_pids = [
                 str(p.pid) for p in (old_process, *self._old_procs) if p.returncode is None
             ]
@@ -329,14 +402,9 @@ def haproxy_threads(cpus: float) -> int:
     return min(max(int(cpus) // 2, 1), 64)  # more would need thread groups
 
 
-def with_rules(configuration: str, log_fd: int | None = None) -> str:
-    """Adds Tondo's rules to the matching sections of an HAProxy configuration.
-
-    Requests are logged to the file descriptor ``log_fd``, if there is one.
-    """
+def with_rules(configuration: str) -> str:
+    """Adds Tondo's rules to the matching sections of an HAProxy configuration."""
     rules = _HAPROXY_RULES_PATH.read_text()
-    if log_fd is not None:
-        rules += f"frontend http_frontend\n    log fd@{log_fd} format raw local0\n"
     extra_sections = [section.partition("\n") for section in _split_sections(rules)]
     parts = list[str]()
     for section in _split_sections(configuration):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from hashlib import sha256
 from ipaddress import ip_address
 from pathlib import Path
@@ -79,6 +80,23 @@ class Listeners:
             text = re.sub(r"(?m)^( +timeout connect) \S+", rf"\1 {_HANDSHAKE_TIMEOUT}", text)
         suffix = "\n    ".join([options, *rules])
         return _replace_bind(text, "frontend http_frontend", "{host}:{port}", suffix)
+
+
+def with_request_log(text: str, descriptors: Sequence[int]) -> str:
+    """Makes the frontend log its requests, given a file descriptor for each of HAProxy's threads.
+
+    Threads that share a descriptor drop lines when one of them waits for a core. HAProxy cannot
+    choose a log by thread, so each thread gets a copy of the frontend.
+    """
+    match = re.search(r"(?m)^(frontend http_frontend)\n((?:(?:[ #].*)?\n)*)", text)
+    if match is None:
+        raise RuntimeError("Serve's configuration for HAProxy has no frontend")
+    copies = []
+    for thread, descriptor in enumerate(descriptors, 1):
+        name = f"{match[1]}_{thread}" if thread > 1 else match[1]
+        rules = re.sub(r"(?m)^ +bind .*", rf"\g<0> thread {thread}", match[2])
+        copies.append(f"{name}\n    log fd@{descriptor} format raw local0\n{rules}")
+    return text[: match.start()] + "".join(copies) + text[match.end() :]
 
 
 def _replace_bind(text: str, section: str, address: str, suffix: str = "") -> str:

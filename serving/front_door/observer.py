@@ -1,13 +1,12 @@
 """Monitors the requests and uptime of one node's HAProxy.
 
 The observer outlives each HAProxy process. They all log to one pipe, so nothing is lost when one is
-reloaded or killed, and a request never waits for a disk.
+reloaded or killed.
 """
 
 from __future__ import annotations
 
 import logging
-import os
 import select
 import threading
 from collections import deque
@@ -17,14 +16,16 @@ from secrets import token_hex
 
 from tondo.features.durations import SECOND
 from tondo.features.system.clock import Clock
+from tondo.serving.front_door.log_pipe import LogPipe
 from tondo.serving.front_door.report import Report
 from tondo.serving.front_door.request_counts import DeployedModels, RequestCounts
-from tondo.serving.operating_system import enlarge_pipe
 
-_PIPE_BYTES = 1024 * 1024
-"""The log pipe's capacity, enough for about 20,000 requests."""
 _READ_INTERVAL_S = 0.05
 """The log polling interval. Polling is cheaper than waking up for each line."""
+_EARLY_READ_FILL = 1 / 4
+"""Until then, lines wait in the pipe for the next report, where they survive this process."""
+_OVERFLOW_FILL = 3 / 4
+"""The pages of a full pipe have unused ends."""
 _PROBE_INTERVAL_S, _RETRY_DELAY_S, _TIMEOUT_S = 0.5, 0.01, 5.0
 _SUSPEND_GAP = 30 * SECOND
 """A gap this long between two probes means that the machine was suspended."""
@@ -33,20 +34,29 @@ _log = logging.getLogger("tondo.serving")
 
 
 class Observer:
-    """Counts the requests that HAProxy logs to ``log_fd`` and probes its port until closed."""
+    """Counts the requests that HAProxy logs to a pipe, and probes its port until closed.
 
-    def __init__(self, host: str, port: int, clock: Clock, deployed_models: DeployedModels) -> None:
+    ``running_since`` is when an HAProxy started that has outlived an earlier observer (UTC µs).
+    """
+
+    def __init__(
+        self,
+        log: LogPipe,
+        address: tuple[str, int],
+        clock: Clock,
+        deployed_models: DeployedModels,
+        running_since: int | None = None,
+    ) -> None:
+        self._log, self._running_since = log, running_since
         self._id = f"door-{token_hex(8)}"
-        self._connection = HTTPConnection(host, port, timeout=_TIMEOUT_S)
+        self._connection = HTTPConnection(*address, timeout=_TIMEOUT_S)
         self._clock = clock
         self._counts = RequestCounts()
         self._counts.deploy(deployed_models)
+        self._counts.add(log.take_backlog())
         self._uptime_periods: deque[tuple[int, int]] = deque(maxlen=_MAX_PERIODS)
         self._is_up = False
         self._probed_at = clock.now()
-        self._read_fd, self.log_fd = os.pipe()
-        os.set_blocking(self._read_fd, False)
-        self._capacity = enlarge_pipe(self._read_fd, _PIPE_BYTES)
         self._lock = threading.Lock()
         self._closed = threading.Event()
         self._threads = [
@@ -75,23 +85,19 @@ class Observer:
         for thread in self._threads:
             thread.join()
         report = self.report()
-        os.close(self._read_fd)
-        os.close(self.log_fd)
+        self._log.close()
         return report
 
     def _read_loop(self) -> None:
         while not self._closed.wait(_READ_INTERVAL_S):
-            with self._lock:
-                self._read_log()
+            if self._log.fill() > _EARLY_READ_FILL:
+                with self._lock:
+                    self._read_log()
 
     def _read_log(self) -> None:
-        try:
-            # Each line is written atomically, and this empties the pipe, so no line is split.
-            log = os.read(self._read_fd, self._capacity)
-        except BlockingIOError:
-            return
-        self._counts.add(log)
-        if len(log) > self._capacity * 3 // 4:  # the pages of a full pipe have unused ends
+        fill = self._log.fill()
+        self._counts.add(self._log.read())
+        if fill > _OVERFLOW_FILL:
             _log.warning(
                 "HAProxy may have dropped log lines; the affected period counts as downtime"
             )
@@ -125,7 +131,6 @@ class Observer:
             now = max(self._clock.now(), self._probed_at)
             if is_up:
                 is_same_period = self._is_up and now - self._probed_at < _SUSPEND_GAP
-                self._uptime_periods.append(
-                    (self._uptime_periods.pop()[0] if is_same_period else now, now)
-                )
-            self._is_up, self._probed_at = is_up, now
+                start = self._uptime_periods.pop()[0] if is_same_period else self._running_since
+                self._uptime_periods.append((start or now, now))
+            self._is_up, self._probed_at, self._running_since = is_up, now, None

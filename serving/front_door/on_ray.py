@@ -7,18 +7,21 @@ from __future__ import annotations
 
 import logging
 import threading
+from contextlib import suppress
 from functools import partial
 
 import orjson
 
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.ray_internals import (
+    HAProxyNode,
     SharedValues,
     keep_replicas_during_recovery,
     prepare_haproxy,
     split_replica_port,
 )
-from tondo.serving.front_door.listeners import LOOPBACK, Listeners
+from tondo.serving.front_door.listeners import LOOPBACK, Listeners, with_request_log
+from tondo.serving.front_door.log_pipe import LogPipe
 from tondo.serving.front_door.observer import Observer
 from tondo.serving.front_door.report import Report
 from tondo.serving.front_door.request_counts import DeployedModels
@@ -79,15 +82,15 @@ def remove_report(report: Report) -> None:
 class FrontDoor:
     """Implements HAProxyCompanion, and publishes a report twice a second."""
 
-    def __init__(self, tls: TlsOptions, node_address: str, host: str, port: int) -> None:
+    def __init__(self, tls: TlsOptions, node: HAProxyNode) -> None:
         log_as_json(logging.getLogger("tondo"))
-        self._listeners = Listeners(tls, node_address, SystemClock())
+        self._listeners = Listeners(tls, node.address, SystemClock())
         self._read_rotation()
-        if tls.certificate_file:
-            host, port = LOOPBACK, tls.local_port
+        address = (LOOPBACK, tls.local_port) if tls.certificate_file else (node.host, node.port)
         self._models_json = _SHARED_VALUES.get(_DEPLOYED_KEY) or b"{}"
-        self._observer = Observer(host, port, SystemClock(), orjson.loads(self._models_json))
-        self.log_fd = self._observer.log_fd
+        log, models = LogPipe(node.folder, node.threads), orjson.loads(self._models_json)
+        self._observer = Observer(log, address, SystemClock(), models, node.running_since)
+        self._keeper, self.log_fds = log.start_keeper(node.raylet_pid), log.writers
         self._closed = threading.Event()
         self._thread = threading.Thread(target=self._run, name="tondo:front-door", daemon=True)
         self._thread.start()
@@ -98,7 +101,13 @@ class FrontDoor:
 
     def configure(self, text: str) -> str:
         """Returns a configuration with this node's addresses and certificates."""
-        return self._listeners.configure(text)
+        return with_request_log(self._listeners.configure(text), self.log_fds)
+
+    def guard(self, pid: int) -> None:
+        """Has an HAProxy process ended with the node."""
+        assert self._keeper.stdin is not None
+        with suppress(BrokenPipeError):  # somebody has killed the keeper
+            self._keeper.stdin.write(b"%d\n" % pid)
 
     def close(self) -> None:
         """Publishes the last report."""

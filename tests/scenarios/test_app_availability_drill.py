@@ -134,9 +134,10 @@ def kill_one_replica(drill: Drill) -> None:
     wait_until(lambda: len(drill.platform.pids(REPLICA) - {dead}) == 2, PATIENCE_S, "a new replica")
 
 
-def kill_front_door(drill: Drill) -> None:
-    """HAProxy ends with its manager, which Serve takes several seconds to replace."""
-    kill(drill.platform.pid("HAProxyManager"))
+def kill_manager(drill: Drill) -> None:
+    """HAProxy goes on, and the next manager adopts it."""
+    kill(dead := drill.platform.pid("HAProxyManager"))
+    wait_until(lambda: drill.platform.pids("HAProxyManager") - {dead}, PATIENCE_S, "a new manager")
 
 
 def kill_haproxy(drill: Drill) -> None:
@@ -163,7 +164,7 @@ BEHIND_THE_DOOR = (
     Fault("one replica killed", kill_one_replica, PREDICTORS, is_brief=True),
 )
 AT_THE_DOOR = (
-    Fault("HAProxy and its manager killed", kill_front_door, FRONT_DOOR),
+    Fault("HAProxy's manager killed", kill_manager, FRONT_DOOR, is_brief=True),
     Fault("HAProxy killed", kill_haproxy, FRONT_DOOR, is_brief=True),
 )
 SLOT_S = LENGTH_S / (len(BEHIND_THE_DOOR) + len(AT_THE_DOOR))
@@ -214,7 +215,9 @@ def run(drill: Drill, fault: Fault) -> None:
     failed = failures(outcomes)
     drill.figures.append(row(fault.name, outcomes, change))
     results = Counter(each.result for each in outcomes)
-    if fault.alert == FRONT_DOOR:
+    if fault.cause is kill_manager:
+        assert (failed, change["failed"], change["downSeconds"]) == (0, 0, 0), results
+    elif fault.alert == FRONT_DOOR:
         assert change["downSeconds"] > 0 or not failed
         assert abs(change["failed"] - failed) <= tolerance(failed), (change, results)
     else:

@@ -28,7 +28,7 @@ def run_proxy(haproxy: psutil.Process, folder: Path, server_port: int) -> Iterat
     command, port = haproxy.cmdline(), find_free_port()
     text = Path(command[command.index("-f") + 1]).read_text()
     for pattern, replacement in {
-        r"^(frontend prometheus|listen stats)\n(\W.*\n?)*?(?=^\w|\Z)": "",
+        r"^(frontend (prometheus|http_frontend_\d+)|listen stats)\n(\W.*\n?)*?(?=^\w|\Z)": "",
         r"^.*(stats socket|server-state|default-server| backup$).*": "",
         r"^ +(server \S+) .*": rf" \1 {HOST}:{server_port}",
         r"^ +bind .*": f" bind {HOST}:{port}",
