@@ -94,3 +94,7 @@ class OverQuota(ServingError, QuotaExceeded):
         super().__init__(what, hint)
         self.args = (what, hint, retry_after_s)
         self.retry_after_s = retry_after_s
+
+
+class NoEventWriter(ServingError, Unavailable):
+    """The event writer is moving or starting. It has not taken the events."""

@@ -6,12 +6,20 @@ of its state is on disk.
 
 from __future__ import annotations
 
+import threading
+from contextlib import suppress
 from typing import Any
+
+import ray
+from ray.exceptions import RayError
 
 from tondo.actors.detached import detached_actor, node_affinity
 
 ACTOR_NAME = "tondo:events"
 _MAX_CONCURRENCY = 64
+_RETIRE_TIMEOUT_S = 10.0
+_GRACE_S = 1.0
+"""Longer than a replica sends events without checking that the writer is still there."""
 
 
 def start_event_writer(writer_class: type, home: str, node: str = "") -> Any:
@@ -31,6 +39,12 @@ def start_event_writer(writer_class: type, home: str, node: str = "") -> Any:
     return actor.remote(writer_class, home)
 
 
+def retire_event_writer(writer: Any) -> None:
+    """Lets a writer finish its pushes and refuse others, so that a kill leaves none in doubt."""
+    with suppress(RayError, AttributeError):  # the previous release's writer cannot retire
+        ray.get(writer.retire.remote(_GRACE_S), timeout=_RETIRE_TIMEOUT_S)
+
+
 def actor_class() -> type:
     """Returns an actor class that delegates to the writer without importing any Tondo module.
 
@@ -45,9 +59,27 @@ def actor_class() -> type:
 
             keep_memory_low()
             self._writer = writer(home)
+            self._pushes, self._is_retired, self._changed = 0, False, threading.Condition()
 
         def push(self, *arguments: Any) -> Any:
-            return self._writer.push(*arguments)
+            with self._changed:
+                if self._is_retired:
+                    from tondo.serving.errors import NoEventWriter
+
+                    raise NoEventWriter("the event writer is moving")
+                self._pushes += 1
+            try:
+                return self._writer.push(*arguments)
+            finally:
+                with self._changed:
+                    self._pushes -= 1
+                    self._changed.notify_all()
+
+        def retire(self, grace_s: float) -> None:
+            with self._changed:
+                self._is_retired = True
+                self._changed.wait_for(lambda: not self._pushes)
+            threading.Event().wait(grace_s)
 
         def append(self, *arguments: Any) -> Any:
             return self._writer.append(*arguments)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
 import os
 import signal
 from collections.abc import Iterator
@@ -16,12 +18,13 @@ import ray
 
 from tests.support.app.installation import wait_until
 from tests.support.features.pings import heads, ping, ping_view, published, undisturbed
-from tondo.actors.online.event_writer import start_event_writer
+from tondo.actors.online.event_writer import retire_event_writer, start_event_writer
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.data.features.service.online import land_stream, materialize, read_online_features
 from tondo.app.data.features.service.stream_ingest import ingest_stream
 from tondo.app.data.streams.service.event_intake import EventWriter
+from tondo.app.data.streams.service.event_sources import ValidatingEventSink
 from tondo.app.data.streams.service.processors import current_node_id, start_worker
 from tondo.app.data.streams.service.workers import StreamWorkers
 from tondo.app.errors import Unavailable
@@ -34,11 +37,12 @@ from tondo.features import FeatureView, col, count
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import HOUR
 from tondo.features.offline.lake import OFFSET_COLUMN
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.stream import intake
 from tondo.features.testing import ManualClock
 from tondo.features.values.keys import key_bytes
+from tondo.serving.on_ray import RayEventSink
 
 pytestmark = pytest.mark.usefixtures("ray_session")
 
@@ -292,6 +296,30 @@ def test_a_command_follows_an_event_writer_that_moves(platform, workers, monkeyp
     assert len(successors) == 1
     assert (result["rows"], result["duplicates"]) == (30, 0)
     assert sorted(platform.lake().scan("lake.pings").column("id").to_pylist()) == sorted(ids)
+
+
+@pytest.mark.thorough
+def test_events_over_http_wait_for_a_writer_that_moves(platform, workers):
+    sink = ValidatingEventSink(platform, RayEventSink(EVENT_WRITER_NAME, "tondo"), patience_s=120)
+
+    def move():
+        retire_event_writer(old := ray.get_actor(EVENT_WRITER_NAME, namespace="tondo"))
+        ray.kill(old, no_restart=True)
+        wait_until(lambda: EVENT_WRITER_NAME not in actor_names(ray), 60, "it has stopped")
+        answered(start_event_writer(EventWriter, str(platform.home.root)).node.remote())
+
+    async def push_during_move():
+        moving, results = None, []
+        while not (moving and moving.done()):
+            event = {"id": f"i{len(results)}", "k": "k0", "x": 1.0, "at": "2024-01-01T00:00:00Z"}
+            results.append(await sink.push("pings", json.dumps(event).encode(), False))
+            moving = moving or asyncio.create_task(asyncio.to_thread(move))
+        await moving
+        return results
+
+    results = asyncio.run(push_during_move())
+    assert len(results) > 1
+    assert [each["events"] for each in results] == [1] * len(results), results
 
 
 @pytest.mark.thorough

@@ -5,14 +5,18 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass
+from time import monotonic
 from typing import TYPE_CHECKING
 
 from tondo.app.errors import Conflict, NotFound, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.sources import Source
+from tondo.serving.errors import NoEventWriter
 
 if TYPE_CHECKING:
     from tondo.serving.web.shell import EventSink
+
+_RETRY_INTERVAL_S = 0.2
 
 
 def require_stream(source: Source) -> None:
@@ -45,18 +49,26 @@ class ValidatingEventSink:
 
     The event writer normally validates the source, but it only runs if at least one source has a
     stream. If the writer is unavailable, the source is validated against the catalog instead.
+    Valid events then wait up to ``patience_s`` for a writer that is moving or starting.
     """
 
     platform: Platform
     writer: EventSink
+    patience_s: float = 30.0
 
     async def push(self, source: str, body: bytes, lines: bool) -> Mapping[str, object]:
         """Forwards events to the writer. Raises NotFound or Conflict if a retry cannot help."""
-        try:
-            return await self.writer.push(source, body, lines)
-        except Unavailable:
-            await asyncio.to_thread(self._validate_source, source)
-            raise
+        give_up_at: float | None = None
+        while True:
+            try:
+                return await self.writer.push(source, body, lines)
+            except Unavailable as error:
+                if give_up_at is None:
+                    await asyncio.to_thread(self._validate_source, source)
+                    give_up_at = monotonic() + self.patience_s
+                if not isinstance(error, NoEventWriter) or monotonic() >= give_up_at:
+                    raise
+            await asyncio.sleep(_RETRY_INTERVAL_S)
 
     def _validate_source(self, name: str) -> None:
         if self.platform.home.copied.exists() and not self.platform.settings.state.url:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -16,6 +18,7 @@ from tondo.app.errors import TondoError, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features import Source
+from tondo.serving.errors import NoEventWriter
 from tondo.serving.web.problem import error_status
 
 TOPIC = Source(
@@ -54,3 +57,22 @@ def test_the_status_says_whether_a_retry_can_succeed(
     with pytest.raises(TondoError, match=message) as caught:
         asyncio.run(ValidatingEventSink(platform, NoWriter()).push(source, b"{}", False))
     assert error_status(caught.value)[0] == status
+
+
+@pytest.mark.parametrize(
+    ("error", "patience_s", "pushes"),
+    [(NoEventWriter, 60, 3), (NoEventWriter, 0, 1), (Unavailable, 60, 1)],
+)
+def test_events_wait_only_if_no_writer_has_seen_them(tmp_path, error, patience_s, pushes):
+    """After any other error they may have been written."""
+    platform = Platform(load_settings().model_copy(update={"home": tmp_path / "h"}))
+    with platform.catalog_writer("a test") as catalog:
+        catalog.write([Put(resource_from_definition(TAPS), 0)])
+    writer = SimpleNamespace(push=AsyncMock(side_effect=[error("away"), error("away"), {"n": 1}]))
+    push = ValidatingEventSink(platform, writer, patience_s).push("taps", b"{}", False)
+    if pushes == 3:
+        assert asyncio.run(push) == {"n": 1}
+    else:
+        with pytest.raises(error):
+            asyncio.run(push)
+    assert writer.push.await_count == pushes
