@@ -17,6 +17,10 @@ IMPORTANT_MODEL_METRIC = "tondo_has_important_model"
 """The metric that is 1 if a replica serves a model of tier 1 or 2."""
 QUEUE_METRIC = "tondo_queue_pressure"
 """The metric for queueing, as a multiple of the tolerated amount."""
+FREE_CORES_METRIC = "tondo_free_cores"
+"""The metric for the cores of a replica's machine that are idle, or do only background work."""
+_MIN_FREE_CORES = 0.5
+"""With fewer, another replica takes from the others what it adds, and splits their batches."""
 _LOW_PRESSURE = 0.25
 """The queue pressure below which a replica can be removed without being needed again at once."""
 TARGET_LOAD = 0.6
@@ -75,9 +79,17 @@ class ByBusyTime:
     """An autoscaling policy for Serve. Delays are in seconds.
 
     Important models get at least ``redundant`` replicas, so that they survive the loss of one.
+    On a single machine, load adds a replica only if there is a core for it.
     """
 
-    def __init__(self, up_s: float = 10.0, down_s: float = 300.0, redundant: int = 0) -> None:
+    def __init__(
+        self,
+        up_s: float = 10.0,
+        down_s: float = 300.0,
+        redundant: int = 0,
+        is_single_machine: bool = False,
+    ) -> None:
+        self._is_single_machine = is_single_machine
         self._up_s = up_s
         self._down_s = down_s
         self._redundant_replicas = redundant
@@ -94,6 +106,10 @@ class ByBusyTime:
         )
         if any(context.aggregated_metrics.get(IMPORTANT_MODEL_METRIC, {}).values()):
             minimum = max(minimum, self._redundant_replicas)
+        free_cores = context.aggregated_metrics.get(FREE_CORES_METRIC)
+        if self._is_single_machine and free_cores:
+            room = math.floor(min(free_cores.values()) + 1 - _MIN_FREE_CORES)
+            maximum = min(maximum, max(minimum, current_count, len(free_cores) + room))
         pressures = context.aggregated_metrics.get(QUEUE_METRIC, {})
         minimum = max(minimum, replicas_for_queueing(pressures.values()))
         # A restarted controller has no history, and assumes that the current number was needed.

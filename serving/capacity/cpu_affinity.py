@@ -14,6 +14,8 @@ import random
 import socket
 from collections.abc import Callable, Iterable
 
+import psutil
+
 from tondo.serving.operating_system import (
     move_other_threads,
     pin_thread,
@@ -45,6 +47,29 @@ def unpin_thread() -> None:
     """Lets the calling thread run on all cores of the process."""
     if _everywhere:
         pin_thread(_everywhere)
+
+
+class FreeCoreMeter:
+    """Returns how many of this process's cores were free since the last call.
+
+    Work at a lower priority counts as free, because it gives way to a replica.
+    """
+
+    def __init__(self) -> None:
+        self._cores = pinnable_cores()
+        self._last_times = self._read()
+
+    def __call__(self) -> float:
+        """Returns the mean number of free cores."""
+        before, self._last_times = self._last_times, self._read()
+        pairs = zip(before, self._last_times, strict=False)
+        return sum((b[0] - a[0]) / (b[1] - a[1]) if b[1] > a[1] else 1.0 for a, b in pairs)
+
+    def _read(self) -> list[tuple[float, float]]:
+        """Returns each core's free and total time."""
+        cores = enumerate(psutil.cpu_times(percpu=True))
+        own = (times for core, times in cores if core in self._cores or not self._cores)
+        return [(times.idle + times.nice, sum(times)) for times in own]
 
 
 class CorePinner:

@@ -28,10 +28,18 @@ _log = logging.getLogger("tondo.serving")
 
 
 def autoscaling_config(
-    min_replicas: int, max_replicas: int, redundant_replicas: int, downscale_delay_s: float
+    min_replicas: int,
+    max_replicas: int,
+    redundant_replicas: int,
+    downscale_delay_s: float,
+    is_single_machine: bool = False,
 ) -> AutoscalingConfig:
     """Returns Serve's configuration for scaling with ``ByBusyTime``."""
-    arguments = {"down_s": downscale_delay_s, "redundant": redundant_replicas}
+    arguments = {
+        "down_s": downscale_delay_s,
+        "redundant": redundant_replicas,
+        "is_single_machine": is_single_machine,
+    }
     return AutoscalingConfig(
         min_replicas=min_replicas,
         max_replicas=max(min_replicas, max_replicas),

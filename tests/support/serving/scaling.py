@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from tondo.serving.capacity.autoscaling import (
+    FREE_CORES_METRIC,
     IMPORTANT_MODEL_METRIC,
     QUEUE_METRIC,
     UTILIZATION_METRIC,
@@ -18,6 +19,7 @@ class Scaled:
 
     def __init__(self, replicas: int = 1, least: int = 1, most: int = 8) -> None:
         self.policy, self.state = ByBusyTime(up_s=10, down_s=60, redundant=2), dict[str, Any]()
+        self.free_cores = 0.0
         self.replicas, self.bounds, self.now = replicas, (least, most), 1_000.0
 
     def after(
@@ -31,6 +33,7 @@ class Scaled:
             aggregated_metrics={
                 UTILIZATION_METRIC: dict(enumerate(busy)),
                 IMPORTANT_MODEL_METRIC: {0: important},
+                FREE_CORES_METRIC: dict.fromkeys(range(len(busy)), self.free_cores),
                 QUEUE_METRIC: dict.fromkeys(range(len(busy)), queue),
             },
             capacity_adjusted_min_replicas=self.bounds[0],

@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 import time
+from collections import namedtuple
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
@@ -19,6 +20,7 @@ from tests.support.serving.admission import Door
 from tests.support.serving.scaling import Scaled
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.serving.capacity import autoscaling as scaling
+from tondo.serving.capacity import cpu_affinity
 from tondo.serving.capacity.autoscaling import ByBusyTime
 from tondo.serving.capacity.busy import BUSY_LOOP, BusyLoop, UtilizationMeter, utilization
 from tondo.serving.capacity.queueing import QueueMeter
@@ -35,6 +37,30 @@ def test_load_adds_replicas_and_its_end_takes_them_away() -> None:
     assert scaled.after(2, 0.0, 0.0, 0.0) == 1
     scaled.after(1, 99.0)
     assert scaled.after(10, 99.0) == 8
+
+
+@pytest.mark.parametrize(
+    ("free_cores", "replicas"), [(0, 1), (0.4, 1), (0.6, 2), (2.9, 4), (60, 8)]
+)
+def test_a_single_machine_gets_only_replicas_that_have_a_core(free_cores, replicas):
+    scaled = Scaled()
+    scaled.policy, scaled.free_cores = ByBusyTime(is_single_machine=True), free_cores
+    assert [scaled.after(10, 99.0, queue=2) for _ in range(3)] == [1, replicas, replicas]
+
+
+def test_a_full_machine_keeps_its_replicas_and_their_redundancy():
+    scaled = Scaled()
+    scaled.policy = ByBusyTime(redundant=2, is_single_machine=True)
+    assert [scaled.after(10, 1.0, important=1) for _ in range(2)][-1] == 2
+    assert [scaled.after(600, 1.0, 1.0) for _ in range(2)] == [2, 2]
+
+
+def test_free_cores_are_those_that_are_idle_or_run_background_work(monkeypatch):
+    times = namedtuple("times", "user nice idle")
+    samples = [3 * [times(0, 0, 0)], [times(10, 0, 0), times(2, 3, 5), times(0, 0, 10)]]
+    monkeypatch.setattr(cpu_affinity.psutil, "cpu_times", lambda percpu: samples.pop(0))
+    monkeypatch.setattr(cpu_affinity, "pinnable_cores", lambda: {0, 1})
+    assert cpu_affinity.FreeCoreMeter()() == 0.8
 
 
 def test_queueing_adds_one_replica_at_a_time_at_low_cpu() -> None:
