@@ -21,7 +21,8 @@ from tests.support.features.online_promises import FIRST
 from tests.support.features.online_promises import VIEW as VIEW_ID
 from tests.support.features.online_redis import wait_for
 from tests.unit.conftest import Exporter
-from tondo.actors.online.feature_cache import CachePool, start_feature_cache
+from tondo.actors.online.cache_pool import CachePool
+from tondo.actors.online.feature_cache import start_feature_cache
 from tondo.app.cluster.lifecycle.service.actor_factories import build_cache
 from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.data.features.service.online import materialize

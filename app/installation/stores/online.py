@@ -101,7 +101,7 @@ class OnlineStores(Installation):
 
         settings, reader = self.settings.online, store
         if settings.cache_actors:
-            from tondo.actors.online.feature_cache import CachePool
+            from tondo.actors.online.cache_pool import CachePool
             from tondo.app.installation.actor_names import cache_actor_names
 
             names, deadline_s = cache_actor_names(settings.cache_actors), 2 * settings.deadline_s

@@ -12,7 +12,8 @@ from typing import NamedTuple
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online.entity_cells import EntityCells
-from tondo.features.online.store import EntityKey, OnlineReads, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import EntityKey, OnlineReads
 from tondo.features.online.tiers.breaker import (
     BATCH_SIZE,
     read_in_batches,
@@ -34,12 +35,14 @@ _HOLD_S = 0.005
 MAX_WAITING_REQUESTS = 4_096
 
 
-class _Read(NamedTuple):
+class Read(NamedTuple):
+    """The arguments of one ``read``."""
+
     entities: Sequence[EntityKey]
     at: int
 
 
-class _RoundTrips[Item, Result]:
+class RoundTrips[Item, Result]:
     """Runs round trips in threads, and combines those of fibers. ``run`` answers each item.
 
     A caller stops waiting at its own deadline, but the round trip continues. Otherwise one client
@@ -47,9 +50,13 @@ class _RoundTrips[Item, Result]:
     """
 
     def __init__(
-        self, run: Callable[[list[Item]], Sequence[Result | Exception]], threads: ThreadPoolExecutor
+        self,
+        run: Callable[[list[Item]], Sequence[Result | Exception]],
+        threads: ThreadPoolExecutor,
+        wait_us: Callable[[Deadline], int] = store_timeout_us,
     ) -> None:
         self._run = run
+        self._wait_us = wait_us
         self._threads = threads
         self._batcher = Batcher(
             self._run_with_time_limit,
@@ -60,8 +67,9 @@ class _RoundTrips[Item, Result]:
         )
 
     def call(self, item: Item, size: int) -> Result:
+        """Returns an item's result, or raises its error. Raises Unavailable after ``wait_us``."""
         deadline = current_deadline()
-        timeout_s = None if deadline is NO_DEADLINE else store_timeout_us(deadline) / SECOND
+        timeout_s = None if deadline is NO_DEADLINE else self._wait_us(deadline) / SECOND
         try:
             if fibers.can_wait():
                 result = self._wait_for_batch(item, size, timeout_s)
@@ -105,21 +113,21 @@ class BatchedReads(OnlineReads):
     def __init__(self, store: OnlineReads) -> None:
         self._store = store
         self._threads = ThreadPoolExecutor(_MAX_THREADS, "tondo:store")
-        self._reads = _RoundTrips[_Read, Cells](self._read_all, self._threads)
-        self._version_lists: dict[str, _RoundTrips[str, tuple[Version, ...]]] = {}
+        self._reads = RoundTrips[Read, Cells](self._read_all, self._threads)
+        self._version_lists: dict[str, RoundTrips[str, tuple[Version, ...]]] = {}
 
     def versions(self, view: str) -> tuple[Version, ...]:
         if view not in self._version_lists:  # each view takes a call, and these should overlap
-            self._version_lists[view] = _RoundTrips(self._list_versions, self._threads)
+            self._version_lists[view] = RoundTrips(self._list_versions, self._threads)
         return self._version_lists[view].call(view, 1)
 
     def read(self, entities: Sequence[EntityKey], at: int) -> Cells:
-        return read_in_batches(entities, lambda part: self._reads.call(_Read(part, at), len(part)))
+        return read_in_batches(entities, lambda part: self._reads.call(Read(part, at), len(part)))
 
     def _list_versions(self, same_view: list[str]) -> list[tuple[Version, ...]]:
         return [self._store.versions(same_view[0])] * len(same_view)
 
-    def _read_all(self, reads: list[_Read]) -> Sequence[Cells | Exception]:
+    def _read_all(self, reads: list[Read]) -> Sequence[Cells | Exception]:
         latest_time = max([read.at for read in reads])
         try:
             cells = self._store.read([e for read in reads for e in read.entities], latest_time)
@@ -152,8 +160,8 @@ class BatchedTier(CacheTier):
     def __init__(self, tier: CacheTier) -> None:
         self._tier = tier
         threads = ThreadPoolExecutor(_MAX_THREADS, "tondo:cache")
-        self._gets = _RoundTrips[Sequence[bytes], list[bytes | None]](self._get_all, threads)
-        self._puts = _RoundTrips[Sequence[CacheItem], None](self._put_all, threads)
+        self._gets = RoundTrips[Sequence[bytes], list[bytes | None]](self._get_all, threads)
+        self._puts = RoundTrips[Sequence[CacheItem], None](self._put_all, threads)
 
     def get(self, names: Sequence[bytes]) -> list[bytes | None]:
         return self._gets.call(names, len(names))

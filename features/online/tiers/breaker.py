@@ -8,7 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import DeadlinePassed
 from tondo.features.online.entity_cells import EntityCells
-from tondo.features.online.store import EntityKey, OnlineReads, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import EntityKey, OnlineReads
 from tondo.features.system.breaker import Breaker
 from tondo.features.system.deadline import NO_DEADLINE, Deadline, current_deadline
 

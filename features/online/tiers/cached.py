@@ -18,6 +18,7 @@ from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online import catalog
 from tondo.features.online.entity_cells import EntityCells
+from tondo.features.online.provenance import CacheOrigin, Head, Version
 from tondo.features.online.reads.cache import jittered_ttl
 from tondo.features.online.reads.invalidation import ChangeFeed
 from tondo.features.online.sealing import (
@@ -27,14 +28,7 @@ from tondo.features.online.sealing import (
     unpack_head,
     unseal_cell,
 )
-from tondo.features.online.store import (
-    STORE_TIER,
-    CacheOrigin,
-    EntityKey,
-    Head,
-    OnlineReads,
-    Version,
-)
+from tondo.features.online.store import STORE_TIER, EntityKey, OnlineReads
 from tondo.features.system import fibers
 from tondo.features.system.breaker import Breaker
 from tondo.features.system.clock import Clock

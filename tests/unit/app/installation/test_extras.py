@@ -35,7 +35,8 @@ exec(sys.argv[2])
 """Hides modules from the import system, then runs some code."""
 TONDO = "from tondo.app.cli import run; sys.exit(run(sys.argv[3:]))"
 PARTS = """
-from tondo.actors.online import event_writer, feature_cache, prediction_writer, stream_worker
+from tondo.actors.online import cache_pool, event_writer, feature_cache, prediction_writer
+from tondo.actors.online import stream_worker
 from tondo.app.serving.llm.service.ledger import redis_ledger_config
 from tondo.app.cluster.lifecycle.service import replica
 from tondo.app.cluster.lifecycle.service.loop import on_ray
