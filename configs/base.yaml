@@ -63,12 +63,13 @@ serving:
   max_in_flight: 256            # concurrent requests per replica
   own_tiers: ""                 # tiers with dedicated replicas, such as "1,4"
   reserved_nodes: false         # serve tier 1 from the machines of the pool tier-1
+  reserved_pool: false          # the serving nodes offer tondo-reserved-cpu instead of CPUs, so no job runs there
   log_rate: 1.0                 # fraction of entities whose predictions are logged
   batch_ms: 50.0                # target duration of a batch of requests to a PyTorch, text or ONNX model; 0: no batching
   model_bytes: 1000000000       # memory for loaded models in each replica
   haproxy_metrics_port: 9101    # on loopback; on a cluster, on all interfaces
   haproxy_stats_port: 8404      # on loopback
-  haproxy_threads: 1            # on each node; 0: one for every two of its CPUs
+  haproxy_threads: 0            # on each node; 0: one for every two of its CPUs
   grpc_port: 0                  # the Open Inference Protocol over gRPC; 0: off
   first_replica_port: 30000     # start of the port range for replicas, behind HAProxy
   last_replica_port: 31000      # end of the port range for replicas

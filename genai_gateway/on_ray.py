@@ -31,6 +31,7 @@ if TYPE_CHECKING:  # balances are also read without the extra `llm`
     from tondo.genai_gateway.http import GatewayApp
 
 APP_NAME = "tondo-llm"
+REPLICA_CPUS = 0.5
 DEPLOYMENT_NAME = "Gateway"
 LEDGER_ACTOR_NAME = "tondo:ledger"
 GatewayFactory = Callable[[str], "GatewayApp"]
@@ -141,7 +142,7 @@ def deploy(
         num_replicas=replicas,
         max_ongoing_requests=_MAX_IN_FLIGHT,
         max_queued_requests=_MAX_IN_FLIGHT,
-        ray_actor_options={"num_cpus": 0.5, **(placed or {})},
+        ray_actor_options={"num_cpus": REPLICA_CPUS, **(placed or {})},
         health_check_period_s=1,
         # All new replicas start before an old one ends: that may take as long as its streams.
         max_surge_percent=100,

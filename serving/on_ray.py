@@ -32,12 +32,13 @@ from tondo.features.system.ray_internals import (
     with_fixed_version,
 )
 from tondo.serving.capacity.autoscaling import (
+    FREE_CORES_METRIC,
     IMPORTANT_MODEL_METRIC,
     QUEUE_METRIC,
     UTILIZATION_METRIC,
 )
 from tondo.serving.capacity.busy import UtilizationMeter
-from tondo.serving.capacity.cpu_affinity import pin_event_loop, unpin_thread
+from tondo.serving.capacity.cpu_affinity import FreeCoreMeter, pin_event_loop, unpin_thread
 from tondo.serving.capacity.dedicated_replicas import (
     DEDICATED_PREFIX,
     DEFAULT_LIMITS,
@@ -57,6 +58,7 @@ from tondo.serving.capacity.node_pools import (
 )
 from tondo.serving.capacity.on_ray import DedicatedReplicaClient, autoscaling_config
 from tondo.serving.capacity.queueing import QueueMeter
+from tondo.serving.errors import NoEventWriter
 from tondo.serving.front_door.report import Report
 from tondo.serving.logs import current_ids, log_as_json
 from tondo.serving.models.desired import DesiredModel, DesiredState
@@ -78,6 +80,7 @@ ReplicaFactory = Callable[[ReplicaGroup], Replica]
 _DRAIN_TIMEOUT_S = 35
 """How long a replica may take to leave HAProxy, finish a tier 4 request and flush its log."""
 _RPC_GRACE_S = 30.0
+_WRITER_TRUST_S = 0.5
 _PLACEMENT_TIMEOUT_S = 60
 _SHUTDOWN_TIMEOUT_S = 120.0
 """After this long, a replica assumes that the shutdown was aborted and serves again."""
@@ -104,7 +107,7 @@ class PredictorReplica:
         tune_interpreter()
         FastPathMiddleware.open(self._replica.http)
         self._utilization = UtilizationMeter()
-        self._queueing = QueueMeter()
+        self._queueing, self._free_cores = QueueMeter(), FreeCoreMeter()
         self._started_at = SystemClock().now()
         self._catch_up_task: asyncio.Task[None] | None = None
 
@@ -131,6 +134,7 @@ class PredictorReplica:
         return {
             UTILIZATION_METRIC: max(self._utilization(), queue_load.model_utilization),
             QUEUE_METRIC: queue_load.pressure,
+            FREE_CORES_METRIC: self._free_cores(),
             IMPORTANT_MODEL_METRIC: float(is_important),
         }
 
@@ -230,6 +234,8 @@ def deploy(
     num_cpus: float = 0.5,
     max_in_flight: int = 256,
     is_spread: bool = False,
+    is_single_machine: bool = False,
+    is_pool_reserved: bool = False,
     is_awaited: bool = True,
     needs: ReplicaResources = NO_RESOURCES,
     limits: ReplicaLimits = DEFAULT_LIMITS,
@@ -251,7 +257,7 @@ def deploy(
         replicas, max_replicas, redundant_replicas = limits.minimum or 1, limits.maximum, 0
     is_fixed_size = max_replicas <= replicas
     config = autoscaling_config(
-        replicas, max_replicas, redundant_replicas, limits.delay_us / SECOND
+        replicas, max_replicas, redundant_replicas, limits.delay_us / SECOND, is_single_machine
     )
     options: dict[str, Any] = {"autoscaling_config": config}
     if is_dedicated:
@@ -270,7 +276,7 @@ def deploy(
         max_replicas_per_node=replicas - 1
         if is_spread and is_fixed_size and replicas > 1
         else None,
-        ray_actor_options=replica_actor_options(needs, num_cpus),
+        ray_actor_options=replica_actor_options(needs, num_cpus, is_pool_reserved),
         health_check_period_s=1,
         logging_config={"enable_access_log": False, "log_level": "WARNING"},
     )(serve.ingress()(PredictorReplica))
@@ -523,14 +529,15 @@ class RayEventSink:
     def __init__(self, name: str, namespace: str) -> None:
         self._name, self._namespace = name, namespace
         self._writer: Any = None
+        self._trusted_until = 0.0
 
     async def push(self, source: str, body: bytes, lines: bool) -> Mapping[str, object]:
-        """Sends events to the writer actor and returns its result, or re-raises its error."""
-        trace_ids = current_ids()
-        writer = self._writer = self._writer or await asyncio.to_thread(self._find_writer)
+        """Returns the writer's result, or raises its error. Raises NoEventWriter if it is away."""
+        trace_ids, writer = current_ids(), await self._live_writer()
         try:
             # In a thread, because copying a large body would block predictions.
             response = await asyncio.to_thread(writer.push.remote, source, body, lines, trace_ids)
+            sent_at = time.monotonic()
             result: Mapping[str, object] = await response
         except RayTaskError as error:
             raise getattr(error, "cause", error) from None
@@ -540,15 +547,24 @@ class RayEventSink:
                 f"{self._name} did not respond ({type(error).__name__}): the events may be lost",
                 "Send the events again. Events with an event_id are deduplicated.",
             ) from error
+        self._trusted_until = sent_at + _WRITER_TRUST_S
         return result
 
-    def _find_writer(self) -> Any:
-        try:
-            return ray.get_actor(self._name, namespace=self._namespace)
-        except ValueError:
-            raise Unavailable(
-                f"{self._name} is not running", "Check tondo status. No event was written."
-            ) from None
+    async def _live_writer(self) -> Any:
+        """Checks a writer that has not just taken events. If a push fails, they are in doubt."""
+        writer = self._writer
+        if writer is None or time.monotonic() > self._trusted_until:
+            try:
+                writer = writer or await asyncio.to_thread(
+                    ray.get_actor, self._name, self._namespace
+                )
+                await writer.node.remote()
+            except (RayError, ValueError) as error:
+                self._writer = None
+                hint = "Check tondo status. No event was written."
+                raise NoEventWriter(f"{self._name} is not running", hint) from error
+            self._writer = writer
+        return writer
 
 
 class RayExporter:

@@ -185,6 +185,7 @@ class ServingSettings(SettingsGroup):
         str, BeforeValidator(to_comma_separated), Field(pattern=r"^([1-4](,[1-4])*)?$")
     ]
     reserved_nodes: bool
+    reserved_pool: bool
     log_rate: Annotated[float, Field(ge=0, le=1)]
     batch_ms: Annotated[float, Field(ge=0, allow_inf_nan=False)]
     model_bytes: Annotated[int, Field(ge=1)]

@@ -1,4 +1,4 @@
-# Values for the chart with the pools of cluster.yaml: at least 37 CPUs and 84 GiB. Label your nodes
+# Values for the chart with the pools of cluster.yaml: at least 44 CPUs and 112 GiB. Label your nodes
 # tondo-pool=serving, tier-1, training or batch. `tondo kubernetes` uses these by default.
 head:
   resources:
@@ -21,6 +21,14 @@ pools:
       limits: {cpu: "7", memory: 12Gi}
     nodeSelector: {tondo-pool: tier-1}
     tolerations: [{key: tondo-pool, value: tier-1}]
+  jobs: # on the serving nodes, but with limits of its own
+    min: 1
+    cpus: 7
+    resources:
+      requests: {cpu: "7", memory: 28Gi}
+      limits: {cpu: "7", memory: 28Gi}
+    nodeSelector: {tondo-pool: serving}
+    tolerations: [{key: tondo-pool, value: serving}]
   training:
     max: 4
     cpus: 7

@@ -104,7 +104,7 @@ def test_no_request_fails_without_the_head_in_a_drain_or_in_an_upgrade(release, 
             assert_serving("no head")
             release.replace_head()
             assert_serving("new head")
-            release.drain(release.workers[0])
+            release.drain(release.workers[-1])
             assert_serving("drain")
             release.upgrade()
             assert_serving("upgrade")

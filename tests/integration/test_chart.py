@@ -186,11 +186,11 @@ def test_install_upgrade_rollback_and_uninstall(namespace: Namespace) -> None:
     assert "single point of failure" in namespace.helm("install", values=SMALL)
     namespace.report(*namespace.pods())
     with namespace.running_helm("upgrade", "--set=image=tondo:2", values=SMALL):
-        head, *workers = namespace.pods("tondo:2")
-        namespace.report(*workers)
+        head, jobs, *workers = namespace.pods("tondo:2")
+        namespace.report(jobs, *workers)
         service = namespace.server.api.get(f"{namespace.core}/services/tondo").json()
         selected = {pod.name for pod in namespace.select(service["spec"]["selector"])}
-        assert selected == {pod.name for pod in workers + namespace.pods()[1:]}
+        assert selected == {pod.name for pod in workers + namespace.pods()[2:]}
         namespace.report(head)
     assert namespace.clusters().keys() == {"tondo:2"}
 
@@ -227,8 +227,8 @@ def test_rolling_back_a_failed_upgrade_keeps_the_old_pods(namespace: Namespace) 
 
 def test_a_drain_evicts_the_head_but_not_the_last_serving_pod(namespace: Namespace) -> None:
     namespace.helm("install", values=SMALL)
-    head, first, second = namespace.pods()
-    namespace.report(head, first, second)
+    head, jobs, first, second = namespace.pods()
+    namespace.report(head, jobs, first, second)
     wait_until(lambda: namespace.evict(first), 60, "the budget allows one eviction")
     assert not namespace.evict(second)
     assert namespace.evict(head)

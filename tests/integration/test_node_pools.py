@@ -47,6 +47,12 @@ for pool in ("", "batch", "tier-1"):
 assert "tier-1" not in pools_used()
 for selector in (pools.UNRESERVED_NODE_SELECTOR, pools.SERVING_NODE_SELECTOR):
     assert "tier-1" not in pools_used(num_cpus=0, label_selector=selector)
+nodes.add(num_cpus=0, resources={pools.RESERVED_CPU: 1}, labels={pools.POOL_LABEL: "serving"})
+nodes.add(num_cpus=1, labels={pools.POOL_LABEL: "jobs"})
+for pool in ("", "serving", "batch", "tier-1"):
+    options = pools.replica_actor_options(ReplicaResources(node_pool=pool), 1, True)
+    assert pools_used(**options) == {pool or "serving"}, pool
+assert "jobs" not in pools_used(num_cpus=0, label_selector=pools.SERVING_NODE_SELECTOR)
 ray.shutdown()
 """
 

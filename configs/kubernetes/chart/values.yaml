@@ -32,10 +32,24 @@ head:
 pools:
   serving:
     min: 2
-    cpus: 4 # logical: a predictor and a gateway replica reserve one, and jobs get the rest
+    cpus: 4 # logical; a predictor and a gateway replica reserve one
     resources:
       requests: {cpu: 500m, memory: 2Gi}
       limits: {memory: 5Gi}
+  # Trainings, joins and your own Ray jobs. If one runs out of memory, Kubernetes kills its whole
+  # container, so the serving pods take none while this pool exists.
+  jobs:
+    min: 1
+    cpus: 4
+    resources:
+      requests: {cpu: 250m, memory: 512Mi}
+      limits: {memory: 5Gi}
+
+# The volume that all pods share, unless settings.storage.url is set.
+home:
+  storageClass: "" # one that supports ReadWriteMany
+  size: 200Gi
+  existingClaim: ""
 
 service:
   type: ClusterIP

@@ -23,7 +23,7 @@ from tests.support.paths import ROOT
 
 LOCKED_IMAGE = {"PATH": f"{ROOT / '.venv/bin'}{os.pathsep}{os.environ['PATH']}"}
 """Has the locked version of Ray, even if the tests run with the newest."""
-_MAX_HEADS, _MAX_WORKERS, _MAX_STARTS = 3, 5, 3
+_MAX_HEADS, _MAX_WORKERS, _MAX_STARTS = 3, 7, 3
 
 
 class RetryOnce(httpx.HTTPTransport):

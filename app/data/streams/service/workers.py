@@ -27,7 +27,7 @@ from tondo.app.installation.stores.installation import Installation
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.system.ray_internals import draining_node_ids, matches_selector
-from tondo.serving.capacity.node_pools import SERVING_NODE_SELECTOR
+from tondo.serving.capacity.node_pools import RESERVED_CPU, SERVING_NODE_SELECTOR
 
 _CALL_TIMEOUT_S = 2.0
 _HANDOVER_TIMEOUT_S = 30.0
@@ -39,7 +39,7 @@ def serving_nodes() -> list[str]:
         node["NodeID"]
         for node in ray.nodes()
         if node["Alive"]
-        and node["Resources"].get("CPU")
+        and (node["Resources"].get("CPU") or RESERVED_CPU in node["Resources"])
         and matches_selector(node, SERVING_NODE_SELECTOR)
     }
     return sorted(nodes - draining_node_ids())

@@ -207,7 +207,9 @@ def roll_out_replicas(
 
     from tondo.app.serving.llm.service.placement import Placement
     from tondo.app.serving.llm.service.shared_secrets import share_secrets
-    from tondo.genai_gateway.on_ray import deploy
+    from tondo.genai_gateway.on_ray import REPLICA_CPUS, deploy
+    from tondo.serving.capacity.dedicated_replicas import NO_RESOURCES
+    from tondo.serving.capacity.node_pools import replica_actor_options
 
     config = _with_default_features(load_config(LlmHome.of(platform).config), platform, {})
     count, options = config.replicas or 1, None
@@ -218,6 +220,8 @@ def roll_out_replicas(
         placement = Placement.of(ray.nodes())
         count = config.replicas or placement.default_replicas
         options = placement.actor_options(count)
+    elif platform.settings.serving.reserved_pool:
+        options = replica_actor_options(NO_RESOURCES, REPLICA_CPUS, is_pool_reserved=True)
     try:
         build = partial(build_gateway, home)
         deploy(build, replicas=count, placed=options, timeout_s=timeout_s, wait=wait)

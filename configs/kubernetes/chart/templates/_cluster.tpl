@@ -25,7 +25,9 @@ workerGroupSpecs:
 {{- end }}
 {{- $hasAutoscaler = or $hasAutoscaler (gt $max $min) }}
 {{- $labels := merge (dict) ($pool.labels | default (dict)) (dict "tondo-pool" $name) }}
-{{- $pools = merge $pools (dict $name (dict "min" $min "max" $max "cpus" $pool.cpus "labels" $labels "limits" $pool.resources.limits)) }}
+{{- $poolName := dig "tondo-pool" "" $labels }}
+{{- $isReserved := or (eq $poolName "tier-1") (and (eq $poolName "serving") (hasKey $.root.Values.pools "jobs")) }}
+{{- $pools = merge $pools (dict $name (dict "min" $min "max" $max "cpus" $pool.cpus "reserved" $isReserved "labels" $labels "limits" $pool.resources.limits)) }}
 - groupName: {{ toJson $name }}
   replicas: {{ $min }}
   minReplicas: {{ $min }}
@@ -35,7 +37,7 @@ workerGroupSpecs:
   labels: {{ toJson $labels }}
   rayStartParams:
     {{- include "tondo.startParams" $.root | nindent 4 }}
-    {{- if eq $name "tier-1" }}
+    {{- if $isReserved }}
     num-cpus: "0" # so that Ray schedules no other work here
     resources: '"{\"tondo-reserved-cpu\": {{ $pool.cpus }}}"'
     {{- else }}

@@ -3,7 +3,7 @@ enableServiceLinks: false # TONDO_PORT and the Service's other variables would c
 {{- with .Values.imagePullSecrets }}
 imagePullSecrets: {{ toJson . }}
 {{- end }}
-securityContext: {runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000, seccompProfile: {type: RuntimeDefault}}
+securityContext: {runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}
 {{- end }}
 
 {{- define "tondo.containerSecurity" -}}
@@ -81,15 +81,18 @@ spec:
   - {name: node-ca, secret: {secretName: {{ toJson . }}, defaultMode: 288}}
   {{- end }}
   {{- if not $hasStorage }}
-  - {name: home, persistentVolumeClaim: {claimName: {{ $release }}-home}}
+  - {name: home, persistentVolumeClaim: {claimName: {{ $values.home.existingClaim | default (printf "%s-home" $release) | toJson }}}}
   {{- end }}
   initContainers:
   - name: environment
     image: {{ $image }}
-    resources: {{ toJson .group.resources }}
+    resources: # some clusters refuse an init container with a GPU
+      {{- range $kind, $amounts := pick .group.resources "limits" "requests" }}
+      {{ $kind }}: {{ pick ($amounts | default (dict)) "cpu" "memory" | toJson }}
+      {{- end }}
     {{- include "tondo.container" .root | nindent 4 }}
     {{- if not $hasStorage }}
-    # The kubelet has just opened its files to the group, and `tondo env` closes them again.
+    # The kubelet may have opened its files to the group, and `tondo env` closes them again.
     - {name: home, mountPath: /var/lib/tondo}
     {{- end }}
     command: [bash, -ec]

@@ -3,6 +3,9 @@
 {{/* The pods' settings file: the user's settings, and what the chart decides. */}}
 {{- define "tondo.settings" }}
 {{- $chart := dict "http" (dict "host" "0.0.0.0") "stream" (dict "checkpoint_dir" "/var/tmp/tondo/streams") }}
+{{- if hasKey .Values.pools "jobs" }}
+{{- $chart = merge $chart (dict "serving" (dict "reserved_pool" true)) }}
+{{- end }}
 {{- if .Values.tls.secret }}
 {{- $chart = merge $chart (dict "tls" (dict "certificate_file" "/etc/tondo/tls/tls.crt" "key_file" "/etc/tondo/tls/tls.key")) }}
 {{- end }}

@@ -5,7 +5,7 @@ kind: ServiceAccount
 metadata:
   name: {{ .Release.Name }}
   annotations: {{ toJson .Values.serviceAccount.annotations }}
-{{- if not (dig "storage" "url" "" .Values.settings) }}
+{{- if not (or (dig "storage" "url" "" .Values.settings) .Values.home.existingClaim) }}
 ---
 # Without object storage, all pods share the home. Its file system needs working locks.
 apiVersion: v1
@@ -15,7 +15,10 @@ metadata:
   annotations: {helm.sh/resource-policy: keep}
 spec:
   accessModes: [ReadWriteMany]
-  resources: {requests: {storage: 200Gi}}
+  resources: {requests: {storage: {{ toJson .Values.home.size }}}}
+  {{- with .Values.home.storageClass }}
+  storageClassName: {{ toJson . }}
+  {{- end }}
 {{- end }}
 ---
 apiVersion: ray.io/v1

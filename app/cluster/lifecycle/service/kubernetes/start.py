@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, TypedDict
 
-from tondo.serving.capacity.node_pools import POOL_LABEL, RESERVED_CPU, RESERVED_POOL
+from tondo.serving.capacity.node_pools import POOL_LABEL, RESERVED_CPU, RESERVED_POOL, SERVING_POOL
 
 _ADDRESS = "127.0.0.1:6379"
 _POLL_S, _FIRST_PAUSE_S, _MAX_PAUSE_S = 2, 5, 600
@@ -31,6 +31,7 @@ class Pool(TypedDict):
     min: int
     max: int
     cpus: int
+    reserved: bool
     labels: dict[str, str]
     limits: dict[str, str | float] | None
 
@@ -52,8 +53,7 @@ def start(pools: Mapping[str, Pool]) -> None:
 
 def to_node_type(pool: Pool) -> dict[str, Any]:
     """Describes a pool in the format of Ray's cluster launcher."""
-    is_reserved = pool["labels"][POOL_LABEL] == RESERVED_POOL
-    resources = {"CPU": 0, "GPU": 0, RESERVED_CPU if is_reserved else "CPU": pool["cpus"]}
+    resources = {"CPU": 0, "GPU": 0, RESERVED_CPU if pool["reserved"] else "CPU": pool["cpus"]}
     for name, quantity in (pool["limits"] or {}).items():
         if name == "memory" or name.endswith("gpu") or name.startswith("nvidia.com/mig-"):
             resources[name if name == "memory" else "GPU"] = _parse_quantity(str(quantity))
@@ -66,7 +66,7 @@ def _parse_quantity(text: str) -> int:
 
 
 def _is_serving(labels: Mapping[str, str]) -> bool:
-    return labels.get(POOL_LABEL) in ("serving", RESERVED_POOL)
+    return labels.get(POOL_LABEL) in (SERVING_POOL, RESERVED_POOL)
 
 
 def _await_workers(count: int) -> None:

@@ -15,7 +15,7 @@ from ray import serve
 from ray.exceptions import RayActorError
 
 from tondo.actors.control.loop import ACTOR_NAME as CONTROL
-from tondo.actors.online.event_writer import start_event_writer
+from tondo.actors.online.event_writer import retire_event_writer, start_event_writer
 from tondo.actors.online.feature_cache import start_feature_cache
 from tondo.actors.online.prediction_writer import start_prediction_writer
 from tondo.app.catalog.deployment_status import ReplicaModelReport, ReplicaReports
@@ -135,7 +135,7 @@ from tondo.serving.capacity.dedicated_replicas import (
     ReplicaLimits,
     ReplicaResources,
 )
-from tondo.serving.capacity.node_pools import RESERVED_CPU, RESERVED_POOL, RESERVED_TIER
+from tondo.serving.capacity.node_pools import POOL_LABEL, RESERVED_POOL, RESERVED_TIER
 from tondo.serving.front_door.on_ray import publish_deployed
 from tondo.serving.front_door.request_counts import latency_slos
 from tondo.serving.models.desired import DesiredState, load_state, save_state
@@ -626,7 +626,7 @@ def _can_spread(resources: ReplicaResources) -> bool:
     """Whether at least two nodes are known to fit replicas with these resources."""
     if resources.node_pool == RESERVED_POOL:
         live_nodes = (node for node in ray.nodes() if node["Alive"])
-        return sum(RESERVED_CPU in node["Resources"] for node in live_nodes) > 1
+        return sum(node["Labels"].get(POOL_LABEL) == RESERVED_POOL for node in live_nodes) > 1
     return not resources.node_pool and len(eligible_nodes()) > 1
 
 
@@ -652,7 +652,7 @@ def _deploy_predictors(
     resources: ReplicaResources = NO_RESOURCES,
     limits: ReplicaLimits = DEFAULT_LIMITS,
 ) -> None:
-    settings = platform.settings.serving
+    settings, cluster = platform.settings.serving, platform.cluster()
     try:
         predictors.deploy(
             partial(build_replica, home),
@@ -666,6 +666,8 @@ def _deploy_predictors(
             # Serve restarts replicas when their maximum per node changes. With limits that can
             # change at any time, its own best-effort spreading has to do.
             is_spread=limits.maximum is None and _can_spread(resources),
+            is_single_machine=cluster is not None and cluster.is_managed,
+            is_pool_reserved=settings.reserved_pool,
             is_awaited=wait,
             needs=resources,
             limits=limits,
@@ -780,7 +782,10 @@ def _kill_actors(ray_client: Any) -> None:
 
 def _kill_actor(ray_client: Any, name: str) -> None:
     with suppress(ValueError):  # already stopped
-        ray_client.kill(ray_client.get_actor(name, namespace=NAMESPACE), no_restart=True)
+        actor = ray_client.get_actor(name, namespace=NAMESPACE)
+        if name == EVENT_WRITER_NAME:
+            retire_event_writer(actor)
+        ray_client.kill(actor, no_restart=True)
 
 
 def _is_managed_actor(name: str) -> bool:

@@ -57,7 +57,9 @@ class RayModelServers(ModelServers):
             max_queued_requests=MAX_QUEUED,
             # Without a number of CPUs, a replica takes nearly all of its node's.
             max_replicas_per_node=None if spec.cpus or spec.gpus else 1,
-            ray_actor_options=replica_actor_options(resources, _NOMINAL_CPUS),
+            ray_actor_options=replica_actor_options(
+                resources, _NOMINAL_CPUS, self.platform.settings.serving.reserved_pool
+            ),
             health_check_period_s=1,
             graceful_shutdown_wait_loop_s=0.5,
             graceful_shutdown_timeout_s=_DRAIN_TIMEOUT_S,

@@ -81,7 +81,7 @@ def test_the_pools_are_those_of_the_cluster_file(objects: Objects) -> None:
     nodes[RESERVED_POOL]["min_workers"] = 2
     head = groups(objects)["head"]
     pools = json.loads(head["template"]["spec"]["containers"][0]["args"][0].split("'")[1])
-    assert len(pools) == len(nodes)
+    assert pools.keys() == {"jobs"} | {node["labels"]["tondo-pool"] for node in nodes.values()}
     for node in nodes.values():
         name = node["labels"]["tondo-pool"]
         group, node_type = groups(objects)[name], to_node_type(pools[name])
@@ -90,6 +90,8 @@ def test_the_pools_are_those_of_the_cluster_file(objects: Objects) -> None:
         assert group["maxReplicas"] == node_type["max_workers"] == node["max_workers"]
         cpu, gib = (RESERVED_CPU, 12) if name == RESERVED_POOL else ("CPU", 28)
         in_pod = {cpu: node["resources"][cpu] - 1, "memory": gib * 2**30}
+        if name == "serving":
+            in_pod |= {"CPU": 0, RESERVED_CPU: in_pod["CPU"]}
         assert node_type["resources"] == {"GPU": 0} | node["resources"] | in_pod
     assert head["rayStartParams"]["num-cpus"] == "0"
 
@@ -102,12 +104,41 @@ def test_reserved_pods_offer_no_cpus_and_have_their_own_service(objects: Objects
     assert objects["Service", "tondo-tier-1"]["spec"]["selector"]["ray.io/group"] == RESERVED_POOL
 
 
+@pytest.mark.parametrize(("values", "has_jobs"), [("{}", True), ("pools: {jobs: null}", False)])
+def test_jobs_share_a_container_with_replicas_only_without_their_pool(values, has_jobs, tmp_path):
+    (file := tmp_path / "values.yaml").write_text(values)
+    pods = groups(exported(tmp_path, {}, file))
+    cpus = {name: int(group["rayStartParams"]["num-cpus"]) for name, group in pods.items()}
+    assert {name for name in cpus if cpus[name]} == {"jobs" if has_jobs else "serving"}
+    file.write_text(pods["serving"]["template"]["metadata"]["annotations"]["tondo/settings"])
+    assert load_settings(file, {}).serving.reserved_pool == has_jobs
+
+
+def test_no_init_container_has_a_gpu(objects: Objects) -> None:
+    (container,) = groups(objects)["training"]["template"]["spec"]["initContainers"]
+    assert container["resources"] == {"limits": {"cpu": "7", "memory": "28Gi"}}
+
+
+def test_the_shared_volume_can_be_chosen(tmp_path: Path) -> None:
+    def with_home(home):
+        (file := tmp_path / "values.yaml").write_text(f"home: {home}")
+        objects = exported(tmp_path, {"TONDO_STORAGE_URL": "", "TONDO_STATE_URL": ""}, file)
+        volume = groups(objects)["serving"]["template"]["spec"]["volumes"][-1]
+        return objects.get(("PersistentVolumeClaim", "tondo-home")), volume["persistentVolumeClaim"]
+
+    claim, used = with_home("{storageClass: efs, size: 1Ti}")
+    assert (claim["spec"]["storageClassName"], used) == ("efs", {"claimName": "tondo-home"})
+    assert claim["spec"]["resources"] == {"requests": {"storage": "1Ti"}}
+    assert with_home("{existingClaim: mine}") == (None, {"claimName": "mine"})
+
+
 def test_pods_read_the_same_settings(objects: Objects, tmp_path: Path) -> None:
     """But for what only this machine has: its folders, and the files with passwords."""
     pod, file = groups(objects)["serving"]["template"], tmp_path / "settings.yaml"
     file.write_text(pod["metadata"]["annotations"]["tondo/settings"])
     there = load_settings(file, {})
-    here = load_settings(environ=SERVERS | {"TONDO_SERVING_RESERVED_NODES": "true"})
+    reserved = {"TONDO_SERVING_RESERVED_NODES": "true", "TONDO_SERVING_RESERVED_POOL": "true"}
+    here = load_settings(environ=SERVERS | reserved)
     assert (there.state, there.storage, there.serving) == (here.state, here.storage, here.serving)
     assert there.http == here.http.model_copy(update={"host": "0.0.0.0"})
     assert there.online.cassandra_contact_points == here.online.cassandra_contact_points
@@ -201,7 +232,7 @@ def test_values_replace_the_large_pools(tmp_path: Path) -> None:
     """A single worker has no disruption budget, or its node could never be drained."""
     (file := tmp_path / "values.yaml").write_text("pools: {serving: {min: 1}}")
     objects = exported(tmp_path, {}, file)
-    assert groups(objects).keys() == {"head", "serving"}
+    assert groups(objects).keys() == {"head", "jobs", "serving"}
     assert ("PodDisruptionBudget", "tondo-serving") not in objects
 
 
