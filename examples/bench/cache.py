@@ -22,9 +22,10 @@ from tondo.features.durations import SECOND
 from tondo.features.online.change_list import OPEN_PAGE_KEY, ChangeList
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.memory import MemoryStore
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.invalidation import MAX_LAG_US, ChangeFeed
-from tondo.features.online.store import Head, OnlineReads, Version
+from tondo.features.online.store import OnlineReads
 from tondo.features.online.tiers.cached import CachedReads, MemoryTier, shared_cache_ttl
 from tondo.features.online.view_ids import view_id
 from tondo.features.testing import ManualClock

@@ -12,6 +12,7 @@ import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import zip_longest
 from urllib.parse import urlsplit
 
 from tondo.app.errors import Unavailable
@@ -28,13 +29,14 @@ _IDLE_PRIORITY_PREFIX = ("chrt", "-i", "0")
 
 @dataclass(frozen=True, slots=True)
 class LoadTarget:
-    """A server URL and the request bodies to cycle through."""
+    """A server URL and the request bodies to cycle through, each with its own path if given."""
 
     url: str
     bodies: Sequence[bytes]
     key: str = ""
     kind: str = "application/json"
     headers: Sequence[str] = ()
+    paths: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,11 +52,11 @@ class OpenLoopLoad:
     words: int = 0
 
 
-def _request_bytes(target: LoadTarget, body: bytes) -> bytes:
+def _request_bytes(target: LoadTarget, body: bytes, path: str | None) -> bytes:
     """Serializes an HTTP POST request."""
     parts = urlsplit(target.url)
     lines = [
-        f"POST {parts.path or '/'} HTTP/1.1",
+        f"POST {path or parts.path or '/'} HTTP/1.1",
         f"Host: {parts.netloc}",
         *([f"Authorization: Bearer {target.key}"] if target.key else []),
         *target.headers,
@@ -118,7 +120,9 @@ def _closed_loop_job(target: LoadTarget, connections: int, seconds: float) -> Jo
     parts = urlsplit(target.url)
     return {
         "address": (str(parts.hostname), parts.port or 80),
-        "requests": [_request_bytes(target, body) for body in target.bodies],
+        "requests": [
+            _request_bytes(target, *each) for each in zip_longest(target.bodies, target.paths)
+        ],
         "connections": connections,
         "seconds": seconds,
         "arrivals": None,

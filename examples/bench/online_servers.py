@@ -28,8 +28,9 @@ from tondo.examples.bench.synthetic_features import (
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.online.backends import OnlineSettings, cassandra_database
 from tondo.features.online.memory import MemoryStore
+from tondo.features.online.provenance import Head
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.store import Head, OnlineReads, OnlineStore
+from tondo.features.online.store import OnlineReads, OnlineStore
 from tondo.features.online.tiers.cached import CachedReads
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.clock import SystemClock

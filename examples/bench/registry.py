@@ -35,6 +35,7 @@ BASELINES = {
     "scale": "one worker process; a tenth of the rows",
     "serving": "uvicorn with ONNX Runtime; Ray Serve, stock and throughput-optimized",
     "startup": "ray start with a minimal Serve application",
+    "steady": "uvicorn with ONNX Runtime, alone and behind HAProxy; optimized Ray Serve; MLServer",
     "stores": "the same platform with the embedded online store",
     "stream": "a plain loop over the same events, without windowing",
     "training": "a join and a plain fit logged to MLflow; XGBoost without Ray; Optuna in a loop",

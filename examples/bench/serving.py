@@ -8,22 +8,16 @@ MLServer if configured.
 
 from __future__ import annotations
 
-import json
-import sys
 import tempfile
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-import numpy as np
 import orjson
 import psutil
 
-from tondo.app.catalog.specs import CHAMPION
-from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.app.cluster.lifecycle.service.replica import create_replica
-from tondo.app.errors import NotFound, Unavailable
+from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.batching import measure_batching
 from tondo.examples.bench.cpu import ProcessGroup, measure_cpu, serving_processes, steal_time_s
@@ -38,8 +32,9 @@ from tondo.examples.bench.load import (
     run_open_loop,
 )
 from tondo.examples.bench.models import measure_models
+from tondo.examples.bench.peer_servers import configure_baselines, load_champion
 from tondo.examples.bench.prediction_parts import profile_predictions, time_handler_steps
-from tondo.examples.bench.processes import HOST, process_tree, run_server
+from tondo.examples.bench.processes import process_tree, run_server
 from tondo.examples.bench.replica_load import measure_flood, measure_replica_scaling, run_two_tiers
 from tondo.examples.bench.report import (
     Json,
@@ -49,16 +44,13 @@ from tondo.examples.bench.report import (
     run_in_new_process,
 )
 from tondo.examples.bench.rows import infer_targets, measure_formats, predict_targets, repeat_rows
-from tondo.examples.bench.sandbox import assign_ports
 from tondo.examples.bench.store_misses import measure_stores
 from tondo.examples.bench.tail_latency import Server, compare_with_bare
 from tondo.examples.demo.stage import FAMILY
 from tondo.features.system.extras import is_module_missing
-from tondo.serving.environment import serve_environment
 from tondo.serving.models.desired import load_state
 from tondo.serving.monitoring.metrics import NullExporter
-from tondo.training.package import Package, input_names, load_package
-from tondo.training.package.runtimes import FILES
+from tondo.training.package import Package, input_names
 
 REQUEST_COUNT = 270_336
 """The default request count, which is large enough for a stable p99."""
@@ -67,7 +59,6 @@ _TAIL_REQUESTS = 20_000
 _DURATION_S = 3.0
 _BATCH_SIZE = 10_000
 _MODEL_COUNT = 2_500
-_BASELINE_PORTS = (32_000, 32_100)
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
@@ -80,10 +71,10 @@ def run(platform: Platform, size: int | None = None) -> Json:
     scale = min(1.0, request_count / REQUEST_COUNT)
     p99_requests = max(2_000, round(scale * 5_000))
     cluster = require_cluster(platform)
-    package, tondo_target = _load_champion(platform), deployed_target(platform)
+    package, tondo_target = load_champion(platform), deployed_target(platform)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as temp_dir:
         folder = Path(temp_dir)
-        baselines = _configure_baselines(package, folder, platform.settings.bench.mlserver_python)
+        baselines = configure_baselines(package, folder, platform.settings.bench.mlserver_python)
         load_results, values = {"ours": run_closed_loops(tondo_target, _DURATION_S)}, Json()
         for name, baseline in baselines.items():
             with run_server(baseline.command, baseline.ready) as process:
@@ -166,89 +157,6 @@ def run_profile(platform: Platform) -> Json:
     groups = serving_processes(require_cluster(platform))
     values = profile_predictions(deployed_target(platform), groups)
     return {"name": "serving", "environment": describe_environment(("ray",)), "values": values}
-
-
-@dataclass(frozen=True, slots=True)
-class _Baseline:
-    """A baseline server's command, readiness URL and load test target."""
-
-    command: Sequence[str]
-    ready: str
-    target: LoadTarget
-
-
-def _configure_baselines(
-    package: Package, folder: Path, mlserver_python: str
-) -> dict[str, _Baseline]:
-    """Configures the baseline servers. Each request supplies one row of features."""
-    from tondo.training.package.runtimes.conversion import convert_to_onnx
-
-    matrix: Any = package.prepare_table(package.samples().slice(0, 1))
-    row = np.nan_to_num(matrix[0]).tolist()  # JSON has no NaN
-    xgboost_path, onnx_path = package.path / FILES["xgboost"], folder / FILES["onnx"]
-    convert_to_onnx(xgboost_path, onnx_path, len(row))
-    baselines = {
-        "bare": _configure_baseline("bare", onnx_path, row),
-        "stock": _configure_baseline("stock_serve", xgboost_path, row),
-        "optimized": _configure_baseline("stock_serve", xgboost_path, row, *_optimize(folder)),
-    }
-    if mlserver_python:
-        baselines["mlserver"] = _configure_mlserver(
-            mlserver_python, xgboost_path, row, folder / "mlserver"
-        )
-    return baselines
-
-
-def _optimize(folder: Path) -> list[str]:
-    """Returns a command prefix for Serve's throughput-optimized mode with its own HAProxy."""
-    metrics, stats, http, grpc = map(
-        int, assign_ports(["metrics", "stats", "http", "grpc"]).values()
-    )
-    variables = serve_environment(
-        str(folder),
-        metrics_port=metrics,
-        stats_port=stats,
-        ports=_BASELINE_PORTS,
-        fallback_ports=(http, grpc),
-        threads=1,
-    )
-    del variables["RAY_SERVE_RUN_ROUTER_IN_SEPARATE_LOOP"]
-    return [
-        "env",
-        *(f"{name}={value}" for name, value in variables.items() if "CALLBACK" not in name),
-    ]
-
-
-def _configure_baseline(module: str, model: Path, row: Sequence[float], *prefix: str) -> _Baseline:
-    port = find_free_port()
-    command = [sys.executable, "-m", f"tondo.examples.bench.arms.{module}", str(model), str(port)]
-    url = f"http://{HOST}:{port}/"
-    return _Baseline(
-        [*prefix, *command], url, LoadTarget(f"{url}predict", [orjson.dumps({"features": row})])
-    )
-
-
-def _configure_mlserver(python: str, model: Path, row: Sequence[float], folder: Path) -> _Baseline:
-    """Configures MLServer to serve one model from a separate Python environment."""
-    ports = {f"{name}_port": find_free_port() for name in ("http", "grpc", "metrics")}
-    implementation = "mlserver_xgboost.XGBoostModel"
-    parameters = {"uri": str(model)}
-    settings = {
-        "settings": {"host": HOST, "parallel_workers": 0, "debug": False, **ports},
-        "model-settings": {
-            "name": "model", "implementation": implementation, "parameters": parameters,
-        },
-    }  # fmt: skip
-    folder.mkdir()
-    for name, content in settings.items():
-        (folder / f"{name}.json").write_text(json.dumps(content))
-    tensor = {"name": "features", "datatype": "FP32", "shape": [1, len(row)], "data": row}
-    url = f"http://{HOST}:{ports['http_port']}/v2"
-    return _Baseline(
-        [str(Path(python).with_name("mlserver")), "start", str(folder)],
-        f"{url}/health/ready",
-        LoadTarget(f"{url}/models/model/infer", [orjson.dumps({"inputs": [tensor]})]),
-    )
 
 
 def _measure_baseline(
@@ -341,12 +249,3 @@ def _time_steps(platform: Platform, target: LoadTarget) -> Json:
         raise Unavailable("the replicas have no models to serve", "Run tondo status.")
     replica.slots.apply(state)
     return time_handler_steps(replica.app, replica.predictor.model(FAMILY), target)
-
-
-def _load_champion(platform: Platform) -> Package:
-    with platform.gallery() as gallery:
-        try:
-            version = gallery.get(FAMILY, CHAMPION)
-        except NotFound as error:
-            raise NotFound(error.what, "Run tondo demo to train and deploy a model.") from None
-    return load_package(platform.artifacts().path(version.digest), version.digest)

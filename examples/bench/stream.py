@@ -47,7 +47,7 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.lmdb import LmdbStore
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.stream.backends import open_kafka_log
 from tondo.features.stream.checkpoint import Checkpoint

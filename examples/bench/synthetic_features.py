@@ -25,7 +25,8 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, with_features
 from tondo.features.online.loading.tail_cells import tail_cells
-from tondo.features.online.store import Cell, Head, OnlineStore, Version
+from tondo.features.online.provenance import Head, Version
+from tondo.features.online.store import Cell, OnlineStore
 from tondo.features.online.view_ids import view_id
 from tondo.features.values.dtypes import to_arrow
 

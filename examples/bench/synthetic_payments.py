@@ -10,7 +10,7 @@ from tondo.features import Entity, Source, col, count, hours, last, mean
 from tondo.features import max as max_
 from tondo.features import sum as sum_
 from tondo.features.definitions.views import FeatureView
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.clock import Clock
 

@@ -28,6 +28,7 @@ from tondo.training.package import (
     bins_of,
     compile_table,
     matrix_columns,
+    validate_in_child,
     write_package,
 )
 
@@ -38,9 +39,12 @@ _TIERS = (1, 4)
 
 
 def write_installation(
-    folder: Path, store: OnlineStore | None = None, views: int | None = None
+    folder: Path, store: OnlineStore | None = None, views: int | None = None, copies: int = 0
 ) -> Sequence[Mapping[str, object]]:
-    """Writes features and the models ``tier-1`` and ``tier-4``; returns request rows for them."""
+    """Writes features and the models ``tier-1`` and ``tier-4``; returns request rows for them.
+
+    ``copies`` adds the models ``model-0`` and so on, each of which a replica loads on its own.
+    """
     home, plan = Home(folder), flights_plan(views)
     populate_store(store or LmdbStore(home.online), plan, _EVENT_COUNT, SystemClock().now())
     package = write_model(folder / "package", plan)
@@ -48,6 +52,12 @@ def write_installation(
         DesiredModel(f"tier-{tier}", 1, str(package.path), package.digest, tier=tier)
         for tier in _TIERS
     ]
+    if copies:
+        size = validate_in_child(package.path, package.digest).resident_bytes
+        models += [
+            DesiredModel(f"model-{n}", n + 2, str(package.path), package.digest, bytes=size)
+            for n in range(copies)
+        ]
     policies = [ServingPolicy(f"tier-{tier}", tier=tier) for tier in _TIERS]
     save_state(home.serving_state, DesiredState(tuple(models), (), 1, tuple(policies)))
     return request_rows(plan, 1_000)

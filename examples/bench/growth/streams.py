@@ -24,7 +24,7 @@ from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.online.lmdb import LmdbStore
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.embedded import EmbeddedLog
