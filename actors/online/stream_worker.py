@@ -36,7 +36,7 @@ from tondo.features.errors import (
     TondoError,
     Unavailable,
 )
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.stream.classifier import OUTCOMES
 from tondo.features.stream.flush_throttle import JOIN_DELAY, FlushThrottle
 from tondo.features.stream.landing import BLOCK, GC_THRESHOLD

@@ -25,8 +25,8 @@ from tondo.app.installation.home import Home
 from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.subject import Subject
 from tondo.features.errors import ErasureInProgress, StreamPaused
+from tondo.features.online.provenance import Version
 from tondo.features.online.reads.erasure_mask import ErasureMask, StaleView, ViewMask
-from tondo.features.online.store import Version
 from tondo.features.online.view_ids import base_view_id
 from tondo.features.system.files import write_private_file
 from tondo.training.gallery.lock import WriterLock

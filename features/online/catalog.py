@@ -15,7 +15,8 @@ from typing import Any
 import orjson
 
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound
-from tondo.features.online.store import TailSummary, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import TailSummary
 
 _LAYERED_FORMAT = 2
 

@@ -21,12 +21,13 @@ from tondo.features.offline.hybrid.boundary import read_boundary
 from tondo.features.offline.ingest import ERASED_AT_KEY, REPLACED_AT_KEY
 from tondo.features.offline.lake import Lake
 from tondo.features.online.consistency import LoggedRows
+from tondo.features.online.provenance import Version
 from tondo.features.online.recomputing.backfills import Backfill, find_backfill, with_joined_views
 from tondo.features.online.recomputing.boundaries import served_boundaries
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.features.online.recomputing.served_events import NEVER
 from tondo.features.online.served import NOWHERE
-from tondo.features.online.store import OnlineReads, Version
+from tondo.features.online.store import OnlineReads
 from tondo.features.online.view_ids import base_view_id, online_views, view_id
 
 _Exclusion = tuple[str, Mask, str]

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, final
 from mypy_extensions import mypyc_attr
 
 if TYPE_CHECKING:
-    from tondo.features.online.store import CacheOrigin, Head, Version
+    from tondo.features.online.provenance import CacheOrigin, Head, Version
 
 
 @final

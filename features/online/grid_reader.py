@@ -16,6 +16,7 @@ from tondo.features.durations import FOREVER
 from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.freshness import Freshness
+from tondo.features.online.provenance import Version
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.derived import Row
 from tondo.features.online.reads.entries import CachedEntity, Loaded, Lookup, entry_of
@@ -23,7 +24,7 @@ from tondo.features.online.reads.outage import MIN_IDLE_TIME_US
 from tondo.features.online.reads.staleness import LatestFreshness, StaleMarker
 from tondo.features.online.scanning import watermark
 from tondo.features.online.served import Served
-from tondo.features.online.store import EntityKey, OnlineReads, Version
+from tondo.features.online.store import EntityKey, OnlineReads
 from tondo.features.online.view_ids import first_version_number, view_id
 
 if TYPE_CHECKING:
@@ -38,9 +39,11 @@ class GridReads:
         self._copies = {view_id(each.view): view_id(each.view, plan.grid) for each in plan.views}
 
     def versions(self, view: str) -> tuple[Version, ...]:
+        """Returns the versions of the view itself."""
         return self._store.versions(view)
 
     def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells | None]:
+        """Returns each entity's cells from the copy that reaches closer to ``at``."""
         results = [*self._store.read([(self._copies[view], key) for view, key in entities], at)]
         lagging = [index for index, cells in enumerate(results) if _reach(cells, at) < at]
         others = self._store.read([entities[index] for index in lagging], at) if lagging else ()

@@ -11,7 +11,8 @@ from tondo.features.offline.lake import Lake
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.materialize import entity_events
-from tondo.features.online.store import EntityKey, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import EntityKey
 from tondo.features.online.view_ids import view_id
 from tondo.features.values.keys import decode_key
 

@@ -40,8 +40,9 @@ from tondo.features.online.loading.incremental import (
     TailRecorder,
 )
 from tondo.features.online.placement.store import PlacedStore
+from tondo.features.online.provenance import Version
 from tondo.features.online.recomputing.boundaries import record_boundary
-from tondo.features.online.store import OnlineStore, TailSummary, Version
+from tondo.features.online.store import OnlineStore, TailSummary
 from tondo.features.online.view_ids import first_version_number, view_id
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.user_code.call_counts import count_calls

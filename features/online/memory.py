@@ -10,8 +10,9 @@ from tondo.features.online import catalog
 from tondo.features.online.catalog import Entries, TailFile, VersionEntry
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.loading.tail_layers import TailUpdate
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.scanning import ScannableStore
-from tondo.features.online.store import Cell, EntityKey, Head, OnlineStore, TailSummary, Version
+from tondo.features.online.store import Cell, EntityKey, OnlineStore, TailSummary
 
 
 class MemoryStore(OnlineStore, ScannableStore):

@@ -10,7 +10,8 @@ from tondo.features.errors import BadInput, DamagedData, Unavailable
 from tondo.features.online.catalog import TailFile, VersionEntry
 from tondo.features.online.change_list import CHANGE_LIST_KEYS
 from tondo.features.online.entity_cells import EntityCells
-from tondo.features.online.store import Cell, EntityKey, Head, OnlineReads, Version
+from tondo.features.online.provenance import Head, Version
+from tondo.features.online.store import Cell, EntityKey, OnlineReads
 from tondo.features.values.keys import key_bytes
 
 _PROBE_KEY = key_bytes(()) or b""

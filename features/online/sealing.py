@@ -9,7 +9,7 @@ from typing import Final
 from zlib import crc32
 
 from tondo.features.errors import DamagedData
-from tondo.features.online.store import Head
+from tondo.features.online.provenance import Head
 
 CRC32_RESIDUE: Final = 0x2144DF1C
 """The constant CRC-32 of any data with its own CRC-32 appended."""

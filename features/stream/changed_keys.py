@@ -8,7 +8,7 @@ from typing import Any
 
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import DamagedData, NotFound, Unavailable
-from tondo.features.online.store import Head
+from tondo.features.online.provenance import Head
 from tondo.features.stream.log import Event, EventLog
 from tondo.features.values.keys import key_bytes
 

@@ -13,7 +13,8 @@ from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import EventRow, ViewAlgebra, to_micros_array
 from tondo.features.batch.tile_updates import TileUpdates
 from tondo.features.online.change_list import ChangeList
-from tondo.features.online.store import Cell, Head, OnlineStore, Version
+from tondo.features.online.provenance import Head, Version
+from tondo.features.online.store import Cell, OnlineStore
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.classifier import EventBlock
 from tondo.features.stream.head_filter import IDS_SUFFIX, HeadFilter

@@ -11,7 +11,8 @@ from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.hybrid.boundary import read_boundary
 from tondo.features.offline.lake import Lake
-from tondo.features.online.store import Cell, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import Cell
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.duplicate_window import RecentIds
 from tondo.features.stream.tail_ids import TailIds

@@ -35,9 +35,10 @@ from tondo.features.offline.outputs import nested_scratch_dir
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.loading.entity_histories import all_histories
 from tondo.features.online.loading.full_load import cells_before_cut
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.reads.entries import CachedEntity
 from tondo.features.online.reads.views import ViewReader
-from tondo.features.online.store import Cell, Head, Version
+from tondo.features.online.store import Cell
 from tondo.features.online.view_ids import view_id
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.generation import (

@@ -28,7 +28,8 @@ from tondo.features.durations import DAY, FOREVER
 from tondo.features.errors import NotFound, TondoError, Unavailable
 from tondo.features.offline.lake import Lake, add_lateness_columns
 from tondo.features.online.function_use import event_functions
-from tondo.features.online.store import OnlineStore, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import OnlineStore
 from tondo.features.online.view_ids import view_id
 from tondo.features.stream import checkpoint_metadata as metadata
 from tondo.features.stream.attempts import AttemptFile

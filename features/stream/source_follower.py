@@ -13,7 +13,8 @@ import pyarrow.compute as pc
 from tondo.features.algebra.view import EventRow, ViewAlgebra, event_ids, to_micros_array
 from tondo.features.errors import NotFound, Unavailable
 from tondo.features.offline.lake import Lake
-from tondo.features.online.store import Cell, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import Cell
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.classifier import EventBlock, EventClassifier
 from tondo.features.stream.generation import JoinPosition

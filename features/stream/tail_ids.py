@@ -22,7 +22,7 @@ from tondo.features.offline.hybrid.boundary import read_boundary
 from tondo.features.offline.lake import Condition, Lake, filter_rows
 from tondo.features.offline.tables.event_files import group_files
 from tondo.features.online.loading.tail_cells import rechunk_tables
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.stream.id_index import IdIndex, IndexFork
 from tondo.features.stream.id_segments import (
     AVAILABLE_AT,

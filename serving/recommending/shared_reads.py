@@ -8,7 +8,8 @@ from dataclasses import dataclass
 
 from tondo.features.errors import Unavailable
 from tondo.features.online.entity_cells import EntityCells
-from tondo.features.online.store import EntityKey, OnlineReads, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import EntityKey, OnlineReads
 
 REQUEST_CELLS = ContextVar[dict[object, dict[EntityKey, EntityCells | None]]]("tondo_cells")
 """The cells read by the current request, by generation. Each request must reset it."""

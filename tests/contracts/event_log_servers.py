@@ -276,5 +276,5 @@ def test_writers_do_not_mix(place: Place) -> None:
     times = [event.appended_at for event in events]
     assert times == sorted(times)
     for writer, numbers in enumerate(acknowledged):
-        assert [e.row["number"] for e in events[::3] if e.row["writer"] == writer] == numbers
+        assert [e.row["number"] for e in [*events][::3] if e.row["writer"] == writer] == numbers
     assert any(acknowledged)

@@ -13,7 +13,8 @@ from tests.support.features.online_scripts import Script, run_beside, scripts
 from tondo.features.durations import SECOND
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.store import OnlineReads, OnlineStore, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import OnlineReads, OnlineStore
 from tondo.features.online.tiers.cached import CachedReads, MemoryTier
 from tondo.features.testing import ManualClock
 

@@ -16,7 +16,7 @@ from tests.support.paths import ROOT
 from tondo.features.errors import DamagedData, NotFound, Unavailable
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.lmdb import CopiedStore, LmdbStore, share
-from tondo.features.online.store import Head, Version
+from tondo.features.online.provenance import Head, Version
 from tondo.features.system.storage import local_storage
 
 VIEW = "carrier@1a2b3c"
@@ -29,7 +29,7 @@ import resource, signal, sys
 from pathlib import Path
 from tondo.features.errors import Unavailable
 from tondo.features.online.lmdb import LmdbStore
-from tondo.features.online.store import Head, Version
+from tondo.features.online.provenance import Head, Version
 VIEW = {VIEW!r}
 FIRST, SECOND = Version(VIEW, 1, 1_000, 1, 7), Version(VIEW, 2, 2_000, 1, 8)
 store = LmdbStore(Path(sys.argv[1]))

@@ -14,7 +14,7 @@ from tondo.features.online.memory import MemoryStore
 from tondo.features.online.placement import markers
 from tondo.features.online.placement.locator import Placement
 from tondo.features.online.placement.store import PlacedStore
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 
 
 def memory_stores():

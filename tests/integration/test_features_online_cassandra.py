@@ -37,7 +37,8 @@ from tondo.features.online.catalog import with_head
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.loading.tail_layers import TailUpdate
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.store import Head, OnlineStore, Version
+from tondo.features.online.provenance import Head, Version
+from tondo.features.online.store import OnlineStore
 from tondo.features.system.clock import SystemClock
 from tondo.features.testing import ManualClock
 

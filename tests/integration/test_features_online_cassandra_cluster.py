@@ -31,7 +31,7 @@ from tests.support.features.online_promises import VIEW
 from tondo.features.errors import Conflict, Unavailable
 from tondo.features.online.cassandra import CassandraOptions, CassandraStore, Database
 from tondo.features.online.cassandra.connection import translate_errors
-from tondo.features.online.store import Head
+from tondo.features.online.provenance import Head
 from tondo.features.system.clock import SystemClock
 
 pytestmark = [pytest.mark.cassandra, pytest.mark.timeout(900)]

@@ -12,8 +12,8 @@ from tests.support.features.placement import BatchMoves, StreamMoves, open_store
 from tondo.features.errors import Conflict
 from tondo.features.online.cassandra import CassandraOptions, CassandraStore, Database
 from tondo.features.online.lmdb import LmdbStore
+from tondo.features.online.provenance import Version
 from tondo.features.online.redis import RedisOptions, RedisStore, connect
-from tondo.features.online.store import Version
 from tondo.features.system.clock import SystemClock
 from tondo.features.testing import ManualClock
 

@@ -45,11 +45,12 @@ from tests.support.features.refresh_kills import check_kills
 from tondo.features.errors import BadInput, DamagedData, Unavailable
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.memory import MemoryStore
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.redis import RedisOptions, RedisStore, connect
 from tondo.features.online.redis.heads import RedisHeadWriter
 from tondo.features.online.redis.single_server import SingleServerStore
 from tondo.features.online.redis.versions import BATCH_LIMITS, BatchLimits
-from tondo.features.online.store import Head, OnlineStore, Version
+from tondo.features.online.store import OnlineStore
 
 pytestmark = pytest.mark.redis
 

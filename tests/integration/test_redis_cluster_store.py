@@ -36,11 +36,11 @@ from tondo.app.installation.settings import load_settings
 from tondo.app.monitoring.diagnostics.service import doctor
 from tondo.features.errors import BadInput, DamagedData, Unavailable
 from tondo.features.online.memory import MemoryStore
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.redis import RedisOptions, RedisStore, connect
 from tondo.features.online.redis.cluster.scripts import ERASE_CELLS
 from tondo.features.online.redis.cluster.shards import hash_tags, shard_of
 from tondo.features.online.redis.versions import BatchLimits
-from tondo.features.online.store import Head, Version
 
 pytestmark = pytest.mark.redis
 

@@ -13,10 +13,10 @@ from tests.servers.redis import redis_cluster, redis_sentinel, redis_server
 from tests.support.features.online_promises import FIRST, SECOND, THIRD, VIEW, one, published
 from tests.support.features.online_redis import folders_containing, wait_for
 from tondo.features.errors import Conflict, Unavailable
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.redis import RedisOptions, RedisStore, connect
 from tondo.features.online.redis.cache import RedisTier
 from tondo.features.online.redis.connection import connect_cluster
-from tondo.features.online.store import Head, Version
 from tondo.features.stream.redis import RedisLog
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.redis_server import FILES_NOT_REWRITTEN

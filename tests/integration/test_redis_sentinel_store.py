@@ -19,8 +19,8 @@ from tests.support.features.refresh_contract import RefreshContract
 from tests.support.features.refresh_kills import check_kills
 from tondo.app.serving.llm.service.ledger import redis_ledger_config
 from tondo.features.errors import DamagedData, Unavailable
+from tondo.features.online.provenance import Head
 from tondo.features.online.redis import RedisOptions, RedisStore, connect
-from tondo.features.online.store import Head
 from tondo.genai_gateway.money.redis import RedisLedger
 
 pytestmark = pytest.mark.redis

@@ -19,9 +19,9 @@ from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.errors import DefinitionError, Unavailable
 from tondo.features.offline.table_scans import scan_source
 from tondo.features.online.entity_cells import EntityCells
+from tondo.features.online.provenance import Version
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.request_events import create_view_reader
-from tondo.features.online.store import Version
 from tondo.features.stream.intake import assign_partitions
 from tondo.features.stream.topics.conversion import MessageConverter
 from tondo.features.stream.topics.decoding import KafkaMessage, decoder

@@ -29,9 +29,9 @@ from tondo.features.errors import DamagedData
 from tondo.features.online.block_matrix import BlockColumn, matrix_bytes
 from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.entity_cells import EntityCells
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.views import ViewReader
-from tondo.features.online.store import Head, Version
 from tondo.features.testing import ManualClock
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.keys import key_bytes

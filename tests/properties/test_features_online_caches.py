@@ -12,9 +12,10 @@ from tests.support.features.online_tiers import Tier
 from tests.support.features.online_world import CUT, LIFE, VIEW, Store, cells, plan
 from tondo.features.durations import HOUR, SECOND
 from tondo.features.online.memory import MemoryStore
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.served import Position, Served
-from tondo.features.online.store import Cell, Head, OnlineStore, Version
+from tondo.features.online.store import Cell, OnlineStore
 from tondo.features.online.tiers.breaker import GuardedReads
 from tondo.features.online.tiers.cached import CachedReads, MemoryTier
 from tondo.features.online.view_ids import view_id

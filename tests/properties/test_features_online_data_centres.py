@@ -17,7 +17,7 @@ from tondo.features.online.cassandra.ledger import (
 )
 from tondo.features.online.cassandra.parts import Backlog
 from tondo.features.online.loading.tail_layers import TailUpdate
-from tondo.features.online.store import Head, Version
+from tondo.features.online.provenance import Head, Version
 
 ALL = ("eu", "us", "asia")
 SOME = st.sets(st.sampled_from(ALL), min_size=1)

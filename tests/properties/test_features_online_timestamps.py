@@ -14,7 +14,7 @@ from tondo.features.online.cassandra.cells import (
     removal_timestamp,
     unpack_position,
 )
-from tondo.features.online.store import Head
+from tondo.features.online.provenance import Head
 
 SECOND = 1_000_000
 HOUR, YEAR = 3_600 * SECOND, 365 * 86_400 * SECOND

@@ -29,7 +29,7 @@ from tondo.features.errors import Conflict
 from tondo.features.offline.lake import OFFSET_COLUMN, source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import materialize
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.values.keys import key_bytes
 

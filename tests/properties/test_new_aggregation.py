@@ -16,8 +16,8 @@ from tondo.features.definitions.plan import ViewPlan
 from tondo.features.language import aggregation_kinds
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.loading.tail_cells import tail_cells
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.reads.views import ViewReader
-from tondo.features.online.store import Head, Version
 
 MODULE = "tondo.features.aggregations.spread"
 SOURCE = """

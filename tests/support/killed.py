@@ -22,7 +22,7 @@ from typing import Any
 from tondo.features import Entity, FeatureView, Source, col, count, last, mean
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.online.lmdb import LmdbStore
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.stream.processor import StreamProcessor

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 import orjson
 
 from tondo.features.errors import BadInput
+from tondo.features.online.provenance import Head
 from tondo.features.online.scanning import hashed_key_error
 from tondo.features.online.sealing import (
     HEAD_BYTES,
@@ -24,7 +25,6 @@ from tondo.features.online.sealing import (
     unpack_head,
     unseal_cell,
 )
-from tondo.features.online.store import Head
 
 _MAX_KEY_BYTES = 1_024
 _OFFSET_BITS = 47

@@ -15,8 +15,9 @@ from tondo.features.online.cassandra.cells import (
 from tondo.features.online.cassandra.connection import Database, Row, Statement
 from tondo.features.online.cassandra.ledger import VersionPart
 from tondo.features.online.catalog import TailFile
+from tondo.features.online.provenance import Head
 from tondo.features.online.sealing import seal_cell
-from tondo.features.online.store import Cell, Head, batch_cells
+from tondo.features.online.store import Cell, batch_cells
 
 _MANIFEST_BUCKETS = 64
 _CHUNK_CELLS, _CHUNK_BYTES = 512, 1 << 20

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from tondo.features.online.cassandra.cells import StoredPosition, pack_position, unpack_position
 from tondo.features.online.cassandra.connection import Database, Statement
 from tondo.features.online.cassandra.early_refresh import EarlyRefresh
-from tondo.features.online.store import Head
+from tondo.features.online.provenance import Head
 from tondo.features.system.clock import Clock
 
 _READ_POSITION = Statement("SELECT position FROM {keyspace}.positions WHERE part = ?")

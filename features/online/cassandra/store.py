@@ -31,9 +31,10 @@ from tondo.features.online.catalog import TailFile, VersionEntry
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.loading.tail_layers import TailUpdate
 from tondo.features.online.loading.tail_parts import PartWriter, TailPart
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.scanning import ScannableStore
 from tondo.features.online.sealing import unseal_cell
-from tondo.features.online.store import Cell, EntityKey, Head, OnlineStore, TailSummary, Version
+from tondo.features.online.store import Cell, EntityKey, OnlineStore, TailSummary
 from tondo.features.system.clock import Clock
 
 GRACE_PERIOD_S = 600.0

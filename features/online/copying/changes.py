@@ -15,13 +15,14 @@ from typing import Any
 
 from tondo.features.online.copying.selection import Selection
 from tondo.features.online.entity_cells import EntityCells
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.scanning import (
     ScannableStore,
     read_version,
     scan_head_entities,
     version_changed_error,
 )
-from tondo.features.online.store import Cell, Head, Version, batch_cells
+from tondo.features.online.store import Cell, batch_cells
 
 Frame = Sequence[Any]
 """``(STATE, data)`` first, then any ``(LAYER, name, cells)`` and ``(HEADS, name, entities)``.

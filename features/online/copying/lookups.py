@@ -14,8 +14,8 @@ from tondo.features.errors import BadInput
 from tondo.features.online.copying.changes import CopyState
 from tondo.features.online.copying.selection import KeyParts, partial_key
 from tondo.features.online.entity_cells import EntityCells
+from tondo.features.online.provenance import Head
 from tondo.features.online.sealing import unseal_cell
-from tondo.features.online.store import Head
 from tondo.features.values.keys import decode_key
 
 _MAX_LOOKUPS: Final = 64

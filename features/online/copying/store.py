@@ -17,8 +17,9 @@ from tondo.features.online.copying.changes import HEADS, STATE, CopyState, Frame
 from tondo.features.online.copying.lookups import CopiedView, read_entities
 from tondo.features.online.copying.selection import Selection
 from tondo.features.online.entity_cells import EntityCells
+from tondo.features.online.provenance import Version
 from tondo.features.online.sealing import seal_cell
-from tondo.features.online.store import EntityKey, OnlineReads, Version
+from tondo.features.online.store import EntityKey, OnlineReads
 
 _FORMAT = 1
 _SCHEMA = f"""

@@ -12,6 +12,7 @@ from typing import Any, Final
 from zlib import crc32
 
 from tondo.features.online.entity_cells import EntityCells
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.scanning import hashed_key_error
 from tondo.features.online.sealing import (
     CRC32_RESIDUE,
@@ -21,7 +22,7 @@ from tondo.features.online.sealing import (
     unpack_head,
     unseal_cell,
 )
-from tondo.features.online.store import Cell, Head, Version
+from tondo.features.online.store import Cell
 
 _MAX_KEY_BYTES: Final = 511  # LMDB's limit
 _POSITION_KEY = bytes(_MAX_KEY_BYTES)  # the key of a head's position; no cell has it

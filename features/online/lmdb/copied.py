@@ -16,7 +16,8 @@ from tondo.features.errors import FeatureError, Unavailable
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.lmdb.files import open_environment
 from tondo.features.online.lmdb.store import LmdbStore
-from tondo.features.online.store import EntityKey, OnlineReads, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import EntityKey, OnlineReads
 from tondo.features.system.storage import Storage, local_storage
 
 _CATALOG_FILE = "versions.lmdb"

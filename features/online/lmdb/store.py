@@ -39,17 +39,10 @@ from tondo.features.online.lmdb.cells import (
     write_to_head,
 )
 from tondo.features.online.loading.tail_layers import TailUpdate
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.scanning import ScannableStore
 from tondo.features.online.sealing import damaged_data_error
-from tondo.features.online.store import (
-    Cell,
-    EntityKey,
-    Head,
-    OnlineStore,
-    TailSummary,
-    Version,
-    view_file_prefix,
-)
+from tondo.features.online.store import Cell, EntityKey, OnlineStore, TailSummary, view_file_prefix
 from tondo.features.system.file_locks import is_locked, open_locked
 from tondo.features.system.files import sync_folder
 

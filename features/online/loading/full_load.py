@@ -25,7 +25,8 @@ from tondo.features.online.loading.tail_cells import (
     tail_cells,
 )
 from tondo.features.online.loading.tail_parts import SupportsTailParts
-from tondo.features.online.store import Cell, OnlineStore, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import Cell, OnlineStore
 from tondo.features.system.lake_files import is_local
 from tondo.features.system.progress import ProgressCallback
 

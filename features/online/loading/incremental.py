@@ -42,7 +42,8 @@ from tondo.features.online.loading.table_progress import (
 )
 from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.loading.tail_layers import base_changed_error
-from tondo.features.online.store import Cell, OnlineStore, TailSummary, Version, batch_cells
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import Cell, OnlineStore, TailSummary, batch_cells
 
 _ALWAYS_INCREMENTAL_ROWS = 100_000
 _MAX_NEW_FRACTION = 0.1

@@ -29,7 +29,7 @@ from tondo.features.offline.tables.added_rows import (
 from tondo.features.offline.tables.changes import Changes, ReadSnapshot, chain_readers
 from tondo.features.online.loading.full_load import event_columns
 from tondo.features.online.loading.tail_cells import rechunk_tables
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.values.dtypes import to_arrow
 
 

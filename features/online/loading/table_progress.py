@@ -13,7 +13,8 @@ from tondo.features.offline.events import open_event_table
 from tondo.features.offline.external.table import ExternalTable
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.tables.changes import UnknownChanges, has_rows
-from tondo.features.online.store import TailSummary, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import TailSummary
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,8 @@ from dataclasses import dataclass, replace
 
 from tondo.features.errors import Conflict
 from tondo.features.online.catalog import Entries, TailFile, get_entry, mark_erased, with_tail
-from tondo.features.online.store import Cell, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import Cell
 
 MAX_LAYERS = 3
 _MERGE_RATIO = 4

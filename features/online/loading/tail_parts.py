@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple, Protocol, runtime_checkable
 
-from tondo.features.online.store import Cell, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import Cell
 
 
 class TailPart(NamedTuple):

@@ -9,7 +9,8 @@ from typing import NamedTuple
 
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online.placement.markers import ViewCopy, read_copy, store_names
-from tondo.features.online.store import OnlineReads, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import OnlineReads
 
 
 @dataclass(frozen=True, slots=True)

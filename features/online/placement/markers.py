@@ -15,7 +15,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from tondo.features.online.store import OnlineReads, OnlineStore, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import OnlineReads, OnlineStore
 
 RESERVATION_SUFFIX = "#move"
 _OWNER_VIEW = f"#owner{RESERVATION_SUFFIX}"  # listings of all releases skip this suffix

@@ -7,7 +7,8 @@ from collections.abc import Mapping, Sequence
 from tondo.features.errors import Unavailable
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.placement.locator import Locator, Placement
-from tondo.features.online.store import EntityKey, OnlineReads, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import EntityKey, OnlineReads
 
 _MAX_ATTEMPTS = 8
 

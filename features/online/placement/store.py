@@ -27,8 +27,9 @@ from tondo.features.online.placement import markers
 from tondo.features.online.placement.locator import Location, Placement, unconfigured_store_error
 from tondo.features.online.placement.markers import Destination
 from tondo.features.online.placement.reads import PlacedReads
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.scanning import ScannableStore
-from tondo.features.online.store import Cell, EntityKey, Head, OnlineStore, TailSummary, Version
+from tondo.features.online.store import Cell, EntityKey, OnlineStore, TailSummary
 from tondo.features.online.view_ids import first_version_number
 
 _log = logging.getLogger("tondo.features")

@@ -22,7 +22,7 @@ from tondo.features.system.interpreter import hide_from_collector, share_gil
 from tondo.features.values.keys import KeyReader
 
 if TYPE_CHECKING:
-    from tondo.features.online.store import Version
+    from tondo.features.online.provenance import Version
     from tondo.features.system.clock import Clock
 
 CacheKey = tuple[int, bytes]

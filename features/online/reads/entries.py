@@ -16,7 +16,7 @@ from tondo.features.online.store import STORE_TIER
 
 if TYPE_CHECKING:
     from tondo.features.algebra.compiled import Slots
-    from tondo.features.online.store import CacheOrigin
+    from tondo.features.online.provenance import CacheOrigin
 
 TIER_CACHE: Final = "L1"
 TIER_STORE: Final[str] = STORE_TIER

@@ -8,9 +8,9 @@ from hashlib import blake2b
 
 from tondo.features.algebra.interface import ValueAndState
 from tondo.features.definitions.subject import Subject
+from tondo.features.online.provenance import Version
 from tondo.features.online.reads.entries import CachedEntity
 from tondo.features.online.served import Position
-from tondo.features.online.store import Version
 from tondo.features.values.keys import decode_key
 
 

@@ -23,9 +23,10 @@ from tondo.features.durations import FOREVER, MINUTE, SECOND
 from tondo.features.errors import Unavailable
 from tondo.features.online.change_list import BUCKETS, OPEN_PAGE_KEY, RING_PAGES, Page, page_key
 from tondo.features.online.entity_cells import EntityCells
+from tondo.features.online.provenance import Version
 from tondo.features.online.reads.entries import LatestStamps, Receipt, Stamps
 from tondo.features.online.scanning import read_undamaged
-from tondo.features.online.store import EntityKey, OnlineReads, Version
+from tondo.features.online.store import EntityKey, OnlineReads
 from tondo.features.system.clock import Clock
 
 MAX_LAG_US = SECOND

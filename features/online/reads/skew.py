@@ -20,10 +20,10 @@ from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import Col, Expr, uses_query_time
 from tondo.features.language.previous import previous_nodes, previous_reach
 from tondo.features.online.entity_cells import EntityCells
+from tondo.features.online.provenance import Version
 from tondo.features.online.reads.entries import CachedEntity
 from tondo.features.online.reads.staleness import LatestFreshness
 from tondo.features.online.served import Served
-from tondo.features.online.store import Version
 
 _TWO_CLOCKS = (
     "an earlier release trained this version with a lag that moved its windows but not "

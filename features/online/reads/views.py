@@ -42,7 +42,7 @@ from tondo.features.values.keys import KeyReader
 if TYPE_CHECKING:
     from tondo.features.definitions.plan import ViewPlan
     from tondo.features.online.entity_cells import EntityCells
-    from tondo.features.online.store import Head, Version
+    from tondo.features.online.provenance import Head, Version
     from tondo.features.values.dtypes import DType
 
 _PLACEHOLDER: Final = Lit(0, "int")

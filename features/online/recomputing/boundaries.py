@@ -15,7 +15,7 @@ from tondo.features.errors import NotFound
 from tondo.features.offline.hybrid.boundary import Boundary
 from tondo.features.offline.hybrid.events import HybridEvents
 from tondo.features.offline.lake import Lake
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import first_version_number, view_id
 
 Boundaries = Mapping[str, Mapping[int, Boundary]]

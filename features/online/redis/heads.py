@@ -23,6 +23,7 @@ from tondo.features.online.catalog import (
     referenced_files,
     with_head,
 )
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.redis.scripts import (
     ATTACH_OVERLAY_SCRIPT,
     MARKER_FIELD,
@@ -43,7 +44,7 @@ from tondo.features.online.redis.versions import (
     split_layers,
 )
 from tondo.features.online.sealing import damaged_data_error, pack_head, seal_cell
-from tondo.features.online.store import Cell, Head, Version
+from tondo.features.online.store import Cell
 
 _INITIAL_COPY_BATCH, _MAX_COPY_BATCH = 16, 512  # cells
 

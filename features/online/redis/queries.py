@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from tondo.features.online import catalog
 from tondo.features.online.catalog import Entries, VersionEntry
 from tondo.features.online.entity_cells import EntityCells
+from tondo.features.online.provenance import Head
 from tondo.features.online.redis import versions
 from tondo.features.online.redis.scripts import MARKER_FIELD
 from tondo.features.online.sealing import damaged_data_error, unpack_head, unseal_cell
-from tondo.features.online.store import Head
 
 _UNPUBLISHED_CELLS = EntityCells()
 

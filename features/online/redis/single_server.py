@@ -25,6 +25,7 @@ from tondo.features.online.catalog import TailFile, VersionEntry
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.loading.tail_layers import TailUpdate
 from tondo.features.online.loading.tail_parts import PartWriter, TailPart
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.redis import versions
 from tondo.features.online.redis.connection import RedisClient, translate_errors
 from tondo.features.online.redis.erasure import CellEraser, describe_remains, keys_with_prefix
@@ -41,7 +42,7 @@ from tondo.features.online.redis.versions import (
 )
 from tondo.features.online.scanning import ScannableStore
 from tondo.features.online.sealing import damaged_data_error, unseal_cell
-from tondo.features.online.store import Cell, EntityKey, Head, OnlineStore, TailSummary, Version
+from tondo.features.online.store import Cell, EntityKey, OnlineStore, TailSummary
 
 _NO_VERSIONS = StoredVersions()
 _SCAN_BATCH_SIZE = 500

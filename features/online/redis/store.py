@@ -9,6 +9,7 @@ import redis
 from tondo.features.online.catalog import TailFile, VersionEntry
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.loading.tail_parts import PartWriter, SupportsTailParts, TailPart
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.redis.cluster.nodes import is_cluster
 from tondo.features.online.redis.cluster.store import ClusterStore
 from tondo.features.online.redis.connection import (
@@ -22,7 +23,7 @@ from tondo.features.online.redis.sentinel import SentinelReplication, Sentinels
 from tondo.features.online.redis.single_server import SingleServerStore
 from tondo.features.online.redis.versions import BATCH_LIMITS, BatchLimits
 from tondo.features.online.scanning import ScannableStore
-from tondo.features.online.store import Cell, EntityKey, Head, OnlineStore, TailSummary, Version
+from tondo.features.online.store import Cell, EntityKey, OnlineStore, TailSummary
 
 
 class RedisStore(OnlineStore, ScannableStore, SupportsTailParts):

@@ -15,7 +15,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 
 from tondo.features.errors import TondoError
-from tondo.features.online.store import OnlineStore, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import OnlineStore
 from tondo.features.stream.classifier import EventBlock
 from tondo.features.stream.fair_lock import FairLock
 from tondo.features.stream.function_heads.backlog import Backlog, PartitionHistory

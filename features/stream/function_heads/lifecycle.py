@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import TypedDict
 
 from tondo.features.errors import TondoError, Unavailable
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.stream.function_heads.head import FunctionHead, ProcessorResources
 from tondo.features.stream.function_heads.outages import OutageDetector
 from tondo.features.stream.function_heads.positions import HeadPosition, HeadPositions

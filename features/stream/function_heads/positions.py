@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import orjson
 
 from tondo.features.algebra.cells import FORMAT
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.generation import GenerationProgress
 from tondo.features.stream.states import CheckpointChanges

@@ -38,7 +38,7 @@ from tondo.app.installation.cluster import Cluster as Record
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.version import RELEASE
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.ray_internals import disable_usage_reports
 

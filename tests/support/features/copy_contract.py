@@ -11,7 +11,7 @@ from tondo.features.online.copying.changes import HEADS, LAYER, Epochs, view_cha
 from tondo.features.online.copying.selection import Selection
 from tondo.features.online.copying.store import FeatureCopy
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.store import Head, Version
+from tondo.features.online.provenance import Head, Version
 from tondo.features.values.keys import key_bytes
 from tondo.serving.models.indexes import NodeIndexes
 from tondo.training.package.candidates.stored import drop_index, publish_index, usable_header

@@ -13,9 +13,9 @@ from tondo.features.errors import Unavailable
 from tondo.features.online.change_list import PAGE_BYTES, RING_PAGES, ChangeList
 from tondo.features.online.copying.changes import view_changes
 from tondo.features.online.copying.store import FeatureCopy
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.invalidation import ChangeFeed
-from tondo.features.online.store import Head, Version
 from tondo.features.online.tiers.cached import CachedReads
 from tondo.features.online.view_ids import view_id
 from tondo.features.testing import ManualClock

@@ -16,9 +16,9 @@ from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import MaterializeOutcome, materialize
 from tondo.features.online.memory import MemoryStore
+from tondo.features.online.provenance import Version
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.served import Served
-from tondo.features.online.store import Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.log import Event, expired_offset_error
 from tondo.features.stream.processor import StreamProcessor

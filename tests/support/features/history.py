@@ -45,9 +45,9 @@ from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.consistency import LoggedRows
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.features.online.served import Position, Served
-from tondo.features.online.store import Head, Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.values.dtypes import to_arrow
 

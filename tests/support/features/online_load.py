@@ -17,7 +17,8 @@ from tests.support.app.installation import wait_until
 from tests.support.features.online_promises import FIRST, VIEW, one, published
 from tondo.features.errors import Unavailable
 from tondo.features.online.entity_cells import EntityCells
-from tondo.features.online.store import Head, OnlineStore, Version
+from tondo.features.online.provenance import Head, Version
+from tondo.features.online.store import OnlineStore
 
 KEYS = [b"key %d" % i for i in range(20)]
 STREAMED = Version("other@1", 1, 0, 1)

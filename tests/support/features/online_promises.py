@@ -14,7 +14,8 @@ import pytest
 
 from tondo.features.errors import BadInput, Conflict, NotFound
 from tondo.features.online.entity_cells import EntityCells
-from tondo.features.online.store import Head, OnlineStore, Version
+from tondo.features.online.provenance import Head, Version
+from tondo.features.online.store import OnlineStore
 
 VIEW = "carrier@1a2b3c"
 FIRST = Version(VIEW, 1, 1_000, 2, 7)

@@ -8,7 +8,8 @@ from typing import Any
 from hypothesis import strategies as st
 
 from tondo.features.errors import FeatureError
-from tondo.features.online.store import Head, OnlineStore, Version
+from tondo.features.online.provenance import Head, Version
+from tondo.features.online.store import OnlineStore
 
 Step = Callable[[OnlineStore], Any]
 Script = list[tuple[Step, int]]

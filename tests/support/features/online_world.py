@@ -27,9 +27,9 @@ from tondo.features.durations import HOUR, SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.memory import MemoryStore
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.served import Served
-from tondo.features.online.store import Head, Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.testing import ManualClock
 

@@ -8,7 +8,8 @@ from typing import Any
 from tondo.features import Entity, FeatureView, Source, col, count, last, mean
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.store import OnlineStore, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import OnlineStore
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.processor import StreamProcessor

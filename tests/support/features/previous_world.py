@@ -23,9 +23,9 @@ from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import MaterializeOutcome, materialize
 from tondo.features.online.memory import MemoryStore
+from tondo.features.online.provenance import Version
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.recomputing.rejoined import rejoin_events
-from tondo.features.online.store import Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.processor import StreamProcessor
 from tondo.features.testing import ManualClock

@@ -24,8 +24,8 @@ from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.online.entity_cells import EntityCells
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.reads.views import ViewReader
-from tondo.features.online.store import Head, Version
 from tondo.features.values.keys import key_bytes
 
 KEY = key_bytes(("p", 0))

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 from tests.support.features.online_redis import wait_for
 from tondo.features.errors import DamagedData, Unavailable
-from tondo.features.online.store import Head, Version
+from tondo.features.online.provenance import Head, Version
 
 VIEW = "traffic@1"
 ENTITIES = range(200)

@@ -10,7 +10,8 @@ from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.loading import event_shuffle, full_load
 from tondo.features.online.loading.tail_parts import SupportsTailParts
-from tondo.features.online.store import TailSummary, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import TailSummary
 from tondo.features.values.keys import key_bytes
 
 VIEW = "spending@1"

@@ -14,7 +14,7 @@ from tondo.features import Entity, FeatureView, Source, col, count, last
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.store import Head, Version
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.log import expired_offset_error

@@ -9,7 +9,7 @@ import pytest
 
 import tondo.features as f
 from tests.support.features.online_world import COMPUTED, LIFE, VIEW, plan
-from tests.unit.serving.test_ready_requests import request, server  # noqa: F401
+from tests.support.serving.ready_requests import request, start_replica
 from tondo.features.definitions.grid import Grid
 from tondo.features.durations import HOUR
 from tondo.features.online.grid_reader import GridReader
@@ -19,7 +19,12 @@ from tondo.serving.inputs.plan import request_shape
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredModel, DesiredState
 
-# ruff: noqa: F811  # the fixture is imported
+
+@pytest.fixture
+def server(tmp_path, monkeypatch):
+    return start_replica(tmp_path, monkeypatch)
+
+
 CHAIN = {
     "parts": [
         {"name": "first", "model": "t1"},

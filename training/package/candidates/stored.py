@@ -18,8 +18,9 @@ import orjson
 from tondo.features.durations import FOREVER
 from tondo.features.errors import BadInput, DamagedData, Unavailable
 from tondo.features.online.placement.store import PlacedStore
+from tondo.features.online.provenance import Version
 from tondo.features.online.scanning import read_version, version_changed_error
-from tondo.features.online.store import Cell, OnlineReads, OnlineStore, Version
+from tondo.features.online.store import Cell, OnlineReads, OnlineStore
 from tondo.training.package.candidates.index import ItemIndex
 from tondo.training.package.candidates.index_file import encode_index
 from tondo.training.package.candidates.plan import CandidatePlan

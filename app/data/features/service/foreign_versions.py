@@ -15,7 +15,7 @@ from tondo.app.installation.audit_log.record import PLATFORM_KIND, read_audit_en
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.tables.added_rows import snapshot_rows
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import view_id
 
 

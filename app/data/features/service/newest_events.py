@@ -16,7 +16,7 @@ from tondo.features.offline.checks.empty_features import (
     window_starts,
 )
 from tondo.features.offline.lake import Lake
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.system.files import atomic_write, unique_temp_path
 
 

@@ -11,7 +11,7 @@ from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY, HOUR, SECOND, duration
 from tondo.features.findings import Finding
 from tondo.features.offline.checks.empty_features import format_names_with_verb
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 
 
 def stale_data_warnings(

@@ -48,10 +48,10 @@ from tondo.features.online.freshness import Freshness
 from tondo.features.online.lake_reads import LakeReads
 from tondo.features.online.materialize import ApproveCallback
 from tondo.features.online.materialize import materialize as materialize_view
+from tondo.features.online.provenance import Version
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.staleness import FreshnessCheck, LatestFreshness
 from tondo.features.online.served import Served
-from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback

@@ -27,8 +27,8 @@ from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.views import FeatureView
 from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.errors import DamagedData, Unavailable
+from tondo.features.online.provenance import Version
 from tondo.features.online.scanning import probe
-from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 from tondo.training.package.candidates.stored import usable_header
 

@@ -49,7 +49,8 @@ from tondo.features.offline.lake import (
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.training_set import SPINE_FILE, contains_entity, erase_from_training_set
 from tondo.features.online.change_list import CHANGE_LIST_KEYS
-from tondo.features.online.store import OnlineStore, Version
+from tondo.features.online.provenance import Version
+from tondo.features.online.store import OnlineStore
 from tondo.features.stream.checkpoint import erase_cells
 from tondo.features.stream.checkpoint_metadata import QUARANTINE_SPACE
 from tondo.features.stream.ids import IDS_SPACE as IDS

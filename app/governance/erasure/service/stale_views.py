@@ -24,8 +24,9 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, joined_views
 from tondo.features.derived.side_tables import locate_views
 from tondo.features.online.materialize import materialize
+from tondo.features.online.provenance import Version
 from tondo.features.online.reads.erasure_mask import StaleView, key_digest
-from tondo.features.online.store import OnlineStore, Version
+from tondo.features.online.store import OnlineStore
 from tondo.features.online.view_ids import base_view_id, view_id
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import declared_table

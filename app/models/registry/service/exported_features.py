@@ -32,8 +32,9 @@ from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.online.copying.changes import view_changes
 from tondo.features.online.copying.selection import KeyParts, Selection
 from tondo.features.online.copying.store import FeatureCopy
+from tondo.features.online.provenance import Version
 from tondo.features.online.scanning import watermark
-from tondo.features.online.store import OnlineReads, Version
+from tondo.features.online.store import OnlineReads
 from tondo.features.online.view_ids import view_id
 from tondo.features.reading.files import data_file
 from tondo.features.reading.format import Format

@@ -53,7 +53,7 @@ from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData
 from tondo.features.online.backends import ONLINE_STORES
 from tondo.features.online.placement.markers import RESERVATION_SUFFIX
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import base_view_id
 from tondo.features.system.extras import install_hint, is_module_missing, packages_install_hint
 from tondo.features.system.ray_token import token_file

@@ -57,9 +57,9 @@ from tondo.features.online.comparable import comparable_rows, with_backfills
 from tondo.features.online.consistency import LoggedRows
 from tondo.features.online.function_check import check_with_functions, without_interruptions
 from tondo.features.online.materialize import key_conditions
+from tondo.features.online.provenance import Version
 from tondo.features.online.recomputing.recomputed_calls import RecomputedCalls
 from tondo.features.online.recomputing.rejoined import rejoin_events
-from tondo.features.online.store import Version
 from tondo.features.online.view_ids import online_views
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback

@@ -12,6 +12,7 @@ import secrets
 from collections.abc import Iterable, Iterator
 
 from tondo.features.online.catalog import Entries, get_entry, with_head
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.redis.cluster import scripts
 from tondo.features.online.redis.cluster.nodes import ClusterNodes
 from tondo.features.online.redis.cluster.records import VIEW_PREFIX, ViewRecords
@@ -25,7 +26,7 @@ from tondo.features.online.sealing import (
     unpack_head,
     unseal_cell,
 )
-from tondo.features.online.store import Cell, Head, Version
+from tondo.features.online.store import Cell
 
 _log = logging.getLogger("tondo.redis")
 

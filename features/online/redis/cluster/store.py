@@ -15,6 +15,7 @@ from tondo.features.online.catalog import TailFile, VersionEntry
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.loading.tail_layers import TailUpdate
 from tondo.features.online.loading.tail_parts import PartWriter, TailPart
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.redis.cluster.erasure import ClusterErasure, is_rewrite_pending
 from tondo.features.online.redis.cluster.heads import ShardedHeads
 from tondo.features.online.redis.cluster.layers import ClusterPartWriter, ShardedLayer
@@ -26,7 +27,7 @@ from tondo.features.online.redis.erasure import describe_remains
 from tondo.features.online.redis.parts import check_cell_count
 from tondo.features.online.redis.versions import TAIL, BatchLimits
 from tondo.features.online.scanning import ScannableStore
-from tondo.features.online.store import Cell, EntityKey, Head, OnlineStore, TailSummary, Version
+from tondo.features.online.store import Cell, EntityKey, OnlineStore, TailSummary
 
 
 class ClusterStore(OnlineStore, ScannableStore):

@@ -19,7 +19,7 @@ from tondo.app.monitoring.diagnostics.service import doctor
 from tondo.features.online.backends import ONLINE_STORES, OnlineBackend, OnlineSettings
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.placement import markers
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.stream.backends import EVENT_LOGS, LogBackend, StreamSettings
 from tondo.features.system.settings_types import EMBEDDED, Server
 

@@ -12,9 +12,9 @@ from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.comparable import comparable_rows
 from tondo.features.online.consistency import LoggedRows
+from tondo.features.online.provenance import Version
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN
 from tondo.features.online.served import Position
-from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.values.dtypes import to_arrow
 

@@ -13,7 +13,7 @@ from tests.support.logged import logged
 from tondo.features import col, ref
 from tondo.features.durations import HOUR
 from tondo.features.online.blocks import ServedBlock
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import view_id
 from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import request_shape

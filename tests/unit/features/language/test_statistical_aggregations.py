@@ -25,8 +25,8 @@ from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.serial import to_data
 from tondo.features.durations import DAY, HOUR, SECOND
 from tondo.features.online.memory import MemoryStore
+from tondo.features.online.provenance import Version
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 
 SCHEMA = {"k": str, "x": float, "n": int, "at": "time", "due": "time"}

@@ -18,7 +18,7 @@ from tondo.features.errors import Conflict
 from tondo.features.offline.iceberg import IcebergLake, manifests
 from tondo.features.offline.lake import TableSpec
 from tondo.features.online.lmdb import LmdbStore
-from tondo.features.online.store import Head, Version
+from tondo.features.online.provenance import Head, Version
 from tondo.features.stream import appender
 from tondo.features.stream.checkpoint import Checkpoint, erase_cells
 from tondo.features.stream.embedded import EmbeddedLog

@@ -18,7 +18,7 @@ from tondo.features.offline.statistics import view_statistics
 from tondo.features.offline.tables.maintenance import RetentionPlan
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 
 
 class HastyLake(MemoryLake):

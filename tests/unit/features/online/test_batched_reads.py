@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 
 from tests.support.features.online_world import CUT, LIFE, VIEW, Store, World, plan
 from tondo.features.errors import DamagedData, DeadlinePassed
+from tondo.features.online.provenance import Version
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.erasure_mask import StaleView, ViewMask
-from tondo.features.online.store import Version
 from tondo.features.online.tiers.batched import BatchedReads, BatchedTier
 from tondo.features.online.tiers.breaker import DeadlineReads, GuardedReads
 from tondo.features.online.tiers.cached import CachedReads, MemoryTier

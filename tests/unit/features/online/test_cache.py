@@ -19,12 +19,12 @@ from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.durations import DAY, FOREVER, HOUR, MINUTE, SECOND
 from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.memory import MemoryStore
+from tondo.features.online.provenance import Version
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.cache import CacheBudget, CellCache
 from tondo.features.online.reads.entries import CachedEntity, Coverage, Loaded
 from tondo.features.online.reads.invalidation import ChangeFeed
 from tondo.features.online.served import Position
-from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 from tondo.serving.inputs.degradation import compute_degradation
 

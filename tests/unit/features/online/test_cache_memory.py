@@ -9,9 +9,9 @@ from tests.support.features.online_world import CUT, LIFE, SOURCE, VIEW, World, 
 from tondo.features import FeatureService, FeatureView, col, last, mean
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import HOUR
+from tondo.features.online.provenance import Version
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.cache import CacheBudget
-from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 
 ENTITIES = 300

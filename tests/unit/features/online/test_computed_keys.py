@@ -6,7 +6,7 @@ import pytest
 
 import tondo.features as f
 from tests.support.features.online_world import CUT, LIFE, OTHER, VIEW, World, cells
-from tondo.features.online.store import Head, Version
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.values.keys import key_bytes
 

@@ -8,9 +8,9 @@ import pytest
 import tondo.features as f
 from tests.support.features.online_world import CUT, LIFE, OTHER, SOURCE, VIEW, World, cells
 from tondo.features.definitions.library import Library, resolve
+from tondo.features.online.provenance import Version
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.function_calls import CallFailure, arguments_key
-from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 
 

@@ -20,7 +20,7 @@ from tondo.features.online.loading import incremental
 from tondo.features.online.loading.tail_layers import MAX_LAYERS, TailUpdate
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.values.keys import key_bytes
 

@@ -16,7 +16,7 @@ from tondo.features.errors import BadInput, NotFound, Unavailable
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import MaterializeOutcome, materialize
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.store import Head, Version
+from tondo.features.online.provenance import Head, Version
 from tondo.features.values.keys import key_bytes
 
 

@@ -15,7 +15,7 @@ from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.store import Head, Version
+from tondo.features.online.provenance import Head, Version
 
 
 def streamed(lake: MemoryLake, *events: dict[str, Any]) -> None:

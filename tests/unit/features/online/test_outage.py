@@ -10,9 +10,9 @@ from tests.support.features.online_world import ASKED, CUT, LIFE, NAMES, VIEW, W
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.memory import MemoryStore
+from tondo.features.online.provenance import Version
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.served import Served
-from tondo.features.online.store import Version
 from tondo.serving.inputs.degradation import compute_degradation
 
 

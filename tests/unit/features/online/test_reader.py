@@ -24,9 +24,9 @@ from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.view_test import events_table
 from tondo.features.durations import HOUR, SECOND
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.served import Position
-from tondo.features.online.store import Head, Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.values.keys import key_bytes
 

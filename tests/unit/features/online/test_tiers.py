@@ -20,8 +20,8 @@ from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online.entity_cells import EntityCells
 from tondo.features.online.memory import MemoryStore
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.store import Head, Version
 from tondo.features.online.tiers.breaker import GuardedReads
 from tondo.features.online.tiers.cached import (
     CachedReads,

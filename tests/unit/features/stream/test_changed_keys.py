@@ -8,7 +8,7 @@ from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.copying.changes import view_changes
 from tondo.features.online.copying.store import FeatureCopy
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.store import Head, Version
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.stream.changed_keys import keys_with_events
 from tondo.features.stream.checkpoint import Checkpoint

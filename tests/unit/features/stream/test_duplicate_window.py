@@ -27,7 +27,7 @@ from tondo.features.offline.checks.stored_review import count_unmatched_before_i
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.online.materialize import materialize
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.stream.id_index import IdIndex
 from tondo.features.stream.joins import is_id_space

@@ -14,7 +14,7 @@ from tests.support.features.stream_processor import FIRST, NOW, OTHER, Bench, be
 from tondo.features.algebra.state import EntityState
 from tondo.features.offline.ingest import REASON_COLUMN
 from tondo.features.offline.lake import OFFSET_COLUMN
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.stream.attempts import MAX_CRASHES
 from tondo.features.stream.checkpoint import DATA_FILE, replace_checkpoint

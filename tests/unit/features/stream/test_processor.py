@@ -16,7 +16,7 @@ from tondo.features.algebra.view import EventRow, ViewAlgebra
 from tondo.features.errors import NotFound, Unavailable
 from tondo.features.offline.ingest import REASON_COLUMN
 from tondo.features.offline.lake import OFFSET_COLUMN, source_table_spec
-from tondo.features.online.store import Head, Version
+from tondo.features.online.provenance import Head, Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.values.keys import key_bytes
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.support.features.stream_processor import NOW, VIEW, Bench, bench
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import view_id
 
 __all__ = ["bench"]

@@ -17,7 +17,7 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.errors import NotFound
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import Condition, source_table_spec
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.stream import id_segments
 from tondo.features.stream.id_index import IdIndex
 from tondo.features.stream.id_segments import DamagedIndex, IdSegment, write_segment

@@ -13,7 +13,7 @@ from tests.support.features.online_world import Store
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import BadInput, DeadlinePassed, Unavailable
 from tondo.features.online.entity_cells import EntityCells
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.tiers.breaker import DeadlineReads, GuardedReads
 from tondo.features.system.breaker import Breaker
 from tondo.features.system.deadline import Deadline, set_deadline

@@ -16,7 +16,7 @@ from tondo.features.offline.checks.empty_features import empty_feature_remarks
 from tondo.features.offline.join import join_local
 from tondo.features.offline.lake import Lake, source_table_spec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 
 SOURCE = f.Source("sales", table="lake.sales", event_time="at", schema={"k": str, "at": "time"})
 VIEW = f.FeatureView(

@@ -56,8 +56,8 @@ from tondo.features.durations import HOUR, MINUTE
 from tondo.features.errors import BadInput
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.shuffle import row_sample, spill
+from tondo.features.online.provenance import Head
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.store import Head
 from tondo.features.online.view_ids import view_id
 from tondo.features.testing import ManualClock
 from tondo.features.values.dtypes import to_arrow

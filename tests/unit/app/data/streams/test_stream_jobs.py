@@ -24,7 +24,7 @@ from tondo.features import Entity, FeatureService, FeatureView, Source, col, cou
 from tondo.features import sum as total
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.online.materialize import materialize
-from tondo.features.online.store import Version
+from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.values.keys import key_bytes
 
