@@ -14,6 +14,9 @@ _BASE_ENV: Mapping[str, str] = {
     "RAY_worker_niceness": "0",
     # From Ray 2.61 on, metrics would need its token, which Prometheus does not have.
     "RAY_AUTH_SKIP_METRICS": "1",
+    # Each round costs the same whether or not anything has changed. HAProxy does not wait for one
+    # to avoid a dead replica.
+    "RAY_SERVE_CONTROL_LOOP_INTERVAL_S": "0.25",
     "RAY_SERVE_METRICS_EXPORT_INTERVAL_MS": "1000",
     "RAY_SERVE_REQUEST_LATENCY_BUCKETS_MS": "0.25,0.5,0.75,1,1.5,2,3,5,7.5,10,20,50,100,1000",
     # Predictions bypass Serve's own request path (see serving/web/shell.py).

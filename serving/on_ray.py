@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -65,7 +66,7 @@ from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.models.fallback_counts import FallbackUsage
 from tondo.serving.models.forwarding import Forwarder, ForwardReply, score_forwarded
 from tondo.serving.monitoring.input_counts import NamedCounts
-from tondo.serving.monitoring.metrics import LATENCY_BUCKETS_MS, NO_LABELS
+from tondo.serving.monitoring.metrics import NO_LABELS, LatencyTotals
 from tondo.serving.prediction_logs.buffer import LogCounts
 from tondo.serving.replica import Replica, Traffic, tune_interpreter
 from tondo.serving.web.demand_recorder import DemandRecorder
@@ -575,16 +576,25 @@ class RayExporter:
 
     def __init__(self) -> None:
         self._metrics: dict[str, Any] = {}
+        self._histograms = defaultdict[tuple[object, ...], LatencyTotals](LatencyTotals)
 
     def count(self, name: str, amount: int, labels: Mapping[str, str]) -> None:
         """Adds to a counter."""
         self._get_or_create_metric("Counter", name, labels).inc(amount, dict(labels))
 
     def observe(self, name: str, values: Sequence[float], labels: Mapping[str, str]) -> None:
-        """Adds values to a histogram."""
-        buckets = serve_latency_buckets() if _is_serve_metric(name) else list(LATENCY_BUCKETS_MS)
-        histogram = self._get_or_create_metric("Histogram", name, labels, boundaries=buckets)
-        observe_all(histogram, values, dict(labels))
+        """Adds values to a histogram. Tondo's own expire unless this is called every second."""
+        if _is_serve_metric(name):
+            buckets = serve_latency_buckets()
+            histogram = self._get_or_create_metric("Histogram", name, labels, boundaries=buckets)
+            observe_all(histogram, values, dict(labels))
+            return
+        # Ray's agent would replay each value of a histogram in Python, at a tenth of the cost of
+        # the prediction. These gauges are the same series to Prometheus.
+        totals = self._histograms[name, *labels.items()]
+        totals.add(values)
+        for suffix, bound, value in totals.series():
+            self.level(name + suffix, value, {**labels, **bound})
 
     def level(self, name: str, value: float, labels: Mapping[str, str] = NO_LABELS) -> None:
         """Sets a gauge."""

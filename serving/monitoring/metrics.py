@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import logging
+import math
 import threading
-import time
+from bisect import bisect_right
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from types import MappingProxyType
 from typing import Protocol
 
@@ -18,8 +19,6 @@ ResponseLatencies = Mapping[tuple[str, int], Sequence[float]]
 """Response latencies (ms) by operation and status."""
 NO_LABELS: Mapping[str, str] = MappingProxyType({})
 _BUFFER_CAPACITY = 200_000
-_BATCH_SIZE, _PAUSE_S = 128, 0.001
-"""Ray takes 1.5 µs per value, so export in batches with pauses to avoid stalling requests."""
 _log = logging.getLogger("tondo.serving")
 
 
@@ -37,6 +36,28 @@ class MetricsExporter(Protocol):
     def level(self, name: str, value: float, labels: Mapping[str, str] = NO_LABELS) -> None:
         """Sets a gauge."""
         ...
+
+
+class LatencyTotals:
+    """A cumulative histogram with ``LATENCY_BUCKETS_MS``."""
+
+    def __init__(self) -> None:
+        self._counts = dict.fromkeys((*LATENCY_BUCKETS_MS, math.inf), 0)
+        self._sum = 0.0
+
+    def add(self, values: Sequence[float]) -> None:
+        """Counts latencies (ms)."""
+        ordered = sorted(values)
+        for bound in self._counts:
+            self._counts[bound] += bisect_right(ordered, bound)
+        self._sum += sum(ordered)
+
+    def series(self) -> Iterator[tuple[str, Mapping[str, str], float]]:
+        """Yields the suffix, the extra label and the value of each of Prometheus's series."""
+        for bound, count in self._counts.items():
+            yield "_bucket", {"le": "+Inf" if bound == math.inf else str(bound)}, count
+        yield "_sum", NO_LABELS, self._sum
+        yield "_count", NO_LABELS, self._counts[math.inf]
 
 
 class NullExporter:
@@ -82,6 +103,7 @@ class BatchedMetrics:
         self._exporter = exporter
         self._flush_callbacks = flush_callbacks
         self._on_responses = show
+        self._routes: list[str] = []
         # Bounded: without flushes, the oldest samples are dropped.
         self._responses: deque[tuple[str, int, float]] = deque(maxlen=_BUFFER_CAPACITY)
         self._feature_states: deque[list[str]] = deque(maxlen=_BUFFER_CAPACITY)
@@ -144,13 +166,14 @@ class BatchedMetrics:
         for route, status, latency_us in responses:
             latencies[route, status].append(latency_us / 1_000)
         self._on_responses(latencies)
+        by_route: dict[str, list[float]] = {route: [] for route in self._routes}  # idle ones too
         for (route, status), samples in latencies.items():
             labels = {"route": route, "status": str(status)}
             self._exporter.count("tondo_requests_total", len(samples), labels)
-            for start in range(0, len(samples), _BATCH_SIZE):
-                batch = samples[start : start + _BATCH_SIZE]
-                self._exporter.observe("tondo_request_latency_ms", batch, {"route": route})
-                time.sleep(_PAUSE_S)
+            by_route.setdefault(route, []).extend(samples)
+        self._routes = [*by_route]
+        for route, samples in by_route.items():
+            self._exporter.observe("tondo_request_latency_ms", samples, {"route": route})
 
 
 def delta_exporter(

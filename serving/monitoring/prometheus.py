@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping, Sequence
+from itertools import batched
 from typing import Any
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, generate_latest
@@ -12,6 +14,9 @@ from tondo.serving.monitoring.metrics import LATENCY_BUCKETS_MS, NO_LABELS
 MEDIA_TYPE = b"text/plain; version=0.0.4; charset=utf-8"
 _PREFIX = "ray_"
 """Ray adds this on a cluster. With the same names, the same dashboards and rules work."""
+
+_BATCH_SIZE, _PAUSE_S = 128, 0.001
+"""Pauses between batches of values keep the export from stalling requests."""
 
 
 class PrometheusExporter:
@@ -29,8 +34,10 @@ class PrometheusExporter:
     def observe(self, name: str, values: Sequence[float], labels: Mapping[str, str]) -> None:
         """Adds values to a histogram."""
         if metric := self._find(Histogram, name, labels, buckets=LATENCY_BUCKETS_MS):
-            for value in values:
-                metric.observe(value)
+            for batch in batched(values, _BATCH_SIZE, strict=False):
+                for value in batch:
+                    metric.observe(value)
+                time.sleep(_PAUSE_S)
 
     def level(self, name: str, value: float, labels: Mapping[str, str] = NO_LABELS) -> None:
         """Sets a gauge."""

@@ -2,8 +2,12 @@
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from random import Random
 
-from tondo.serving.monitoring.metrics import BatchedMetrics
+import pytest
+from prometheus_client import Histogram
+
+from tondo.serving.monitoring.metrics import LATENCY_BUCKETS_MS, BatchedMetrics, LatencyTotals
 from tondo.serving.monitoring.serve_panels import ServeDashboardMetrics
 
 
@@ -69,3 +73,18 @@ def test_serves_panels_count_every_answer_once() -> None:
         ("serve_deployment_error_counter", path, "503"): 1,
     }
     assert exporter.values == [0.25] * 2 * (100 + 3)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_latency_totals_are_the_series_of_a_prometheus_histogram(seed):
+    random, totals = Random(seed), LatencyTotals()
+    reference = Histogram("h", "", buckets=LATENCY_BUCKETS_MS, registry=None)
+    for size in (50, 0, 500):
+        values = [random.lognormvariate(0, 4) for _ in range(size)] + [*LATENCY_BUCKETS_MS][:size]
+        totals.add(values)
+        for value in values:
+            reference.observe(value)
+    expected = {(s.name, s.labels.get("le")): s.value for s in reference.collect()[0].samples}
+    del expected["h_created", None]
+    series = {(f"h{suffix}", label.get("le")): value for suffix, label, value in totals.series()}
+    assert series == pytest.approx(expected)
