@@ -133,7 +133,7 @@ online:
   cache_redis_url: ""           # a Redis or Redis Cluster as a shared cache
   cache_redis_password_file: "" # file with the shared cache's password
   cache_deadline_s: 0.1         # a slower shared cache is bypassed
-  cache_actors: 0               # cache processes between replicas and store, about 550 MiB each
+  cache_actors: 0               # cache processes between replicas and store, each with up to 256 MiB of features
   shared_cache_s: 300.0         # maximum age across all caches; at most 300
   store: embedded               # embedded, redis or cassandra
   other_stores: ""              # comma-separated additional stores that views can be in

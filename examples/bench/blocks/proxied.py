@@ -36,7 +36,8 @@ def run_proxy(haproxy: psutil.Process, folder: Path, server_port: int) -> Iterat
     }.items():
         text = re.sub(pattern, replacement, text, flags=re.MULTILINE)
     (file := folder / "proxy.cfg").write_text(f"{text}\n")
-    with run_server([command[0], "-db", "-f", str(file)], url := f"http://{HOST}:{port}/"):
+    url = f"http://{HOST}:{port}/"
+    with run_server([command[0], "-db", "-f", str(file)], f"{url}-/healthz"):
         yield url
 
 

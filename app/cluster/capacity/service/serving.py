@@ -56,18 +56,19 @@ def plan_replicas(
     benchmarks: Measurements,
     model_bytes: int,
 ) -> ReplicaEstimate:
-    """Finds the fewest replicas that meet the autoscaler's 60% utilization target.
+    """Finds the fewest replicas that meet the latency limits and the autoscaler's target.
 
     Adding replicas lowers each local cache's hit rate, so the count is raised until it converges.
     Each replica has ``model_bytes`` of memory for models.
     """
     min_replicas = max(1, math.ceil(workload.models * workload.model_bytes / model_bytes))
     base_cpu_us, replica_count = _prediction_cpu_us(workload, benchmarks), min_replicas
+    load = min(TARGET_LOAD, benchmarks["steady.flights.share_of_peak"])
     for _ in range(_MAX_ITERATIONS):
         reads = plan_reads(workload, popularity, benchmarks, replica_count)
         cpu_us = base_cpu_us + reads.cache.client_us + reads.store.client_us
         required_count = max(
-            min_replicas, math.ceil(workload.predictions_per_s * cpu_us / 1e6 / TARGET_LOAD)
+            min_replicas, math.ceil(workload.predictions_per_s * cpu_us / 1e6 / load)
         )
         if required_count <= replica_count:
             break

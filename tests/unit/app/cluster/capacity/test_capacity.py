@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -55,6 +56,23 @@ def number(plan: CapacityEstimate, kind: str) -> int:
 def test_more_takes_more(kind: str, change: dict[str, Any]) -> None:
     """Whatever grows, the nodes that carry it do."""
     assert number(planned(replace(LOAD, **change)), kind) > number(planned(), kind)
+
+
+def test_replicas_are_sized_from_the_steady_rate(tmp_path: Path) -> None:
+    """Up to the load at which the autoscaler adds one."""
+
+    def replicas(share):
+        values = {"flights": {"share_of_peak": share}}
+        (report := tmp_path / "steady.json").write_text(
+            json.dumps({"name": "steady", "values": values})
+        )
+        figures, settings = load_measurements(report), load_settings(environ={})
+        plan = plan_capacity(LOAD, figures, load_prices(), settings).replicas
+        return plan.number, LOAD.predictions_per_s * plan.cpu_us / 1e6
+
+    for share in (0.1, 0.3, 0.6, 0.9):
+        count, busy_cores = replicas(share)
+        assert count == math.ceil(busy_cores / min(share, 0.6))
 
 
 def test_stream_workers_are_sized_from_the_rate_with_many_entities(tmp_path: Path) -> None:
