@@ -162,6 +162,11 @@ def _check_single_machine(settings: Settings) -> None:
             "serving.reserved_nodes is set, but the platform runs on a single machine",
             'Remove the setting. To give tier 1 its own replicas, set serving.own_tiers: "1".',
         )
+    if settings.serving.reserved_pool:
+        raise Unavailable(
+            "serving.reserved_pool is set, but the platform runs on a single machine",
+            "Remove the setting.",
+        )
 
 
 def _reload_settings(platform: Platform, cluster: Cluster) -> tuple[Platform, Cluster, str]:
