@@ -32,14 +32,14 @@ from tondo.examples.bench.report import Json, build_report, resolve_size
 from tondo.examples.bench.steady_rate import measure_steady_rate
 from tondo.examples.bench.synthetic_replicas import run_replica, write_installation
 
-DURATION_S = 300
+DURATION_S, _MIN_DURATION_S = 300, 10
 _PEAK_S, _REQUESTS_PER_MODEL = 3.0, 40
 _PEERS = ("bare", "proxied_bare", "optimized", "mlserver")
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Holds each rate for ``size`` seconds. Raises Unavailable or NotFound without the demo."""
-    seconds = resolve_size(size, DURATION_S, 1, "seconds")
+    seconds = resolve_size(size, DURATION_S, _MIN_DURATION_S, "seconds")
     target, package = deployed_target(platform), load_champion(platform)
     steal_s, results = steal_time_s(), {"flights": _measure(target, seconds)}
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as name:

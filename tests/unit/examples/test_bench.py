@@ -71,13 +71,13 @@ def test_what_cannot_be_measured_says_so(tondo: Tondo) -> None:
     ran = tondo("bench", "point-in-tim")
     assert (ran.code, ran.out, "point-in-time" in ran.err) == (1, "", True)
     for name in BASELINES:
-        if name == "serving":
+        if name in ("serving", "steady"):
             with pytest.raises(Unavailable) as error:
                 run_bench(open_platform(), name)
             assert "tondo" in error.value.hint
         if name != "console":
             with pytest.raises(BadInput, match="too few to measure"):
-                run_bench(open_platform(), name, 10)
+                run_bench(open_platform(), name, 9)
 
 
 @pytest.mark.parametrize(
