@@ -262,9 +262,10 @@ def served_and_logged(platform: Platform, spoil: float | None = None, at: int = 
     reader = FeatureReader(plan(), platform.online(), cache_us=0, clock=platform.clock)
     loaded = LoadedModel(RespondingVersion("f", 1), "d", shape, reader, lambda rows: None, None)  # type: ignore
     rows: list[dict[str, Any]] = [ROW, {**ROW, "k": "z"}, {**ROW, "k": "c", "prev_k": None}]
-    served = [*reader.read(rows, [at] * 3)]
+    served = reader.read(rows, [at] * 3)
     if spoil is not None:
-        served[2].values[1] = spoil
+        (row := served[2]).values[1] = spoil
+        served = served.patch({2: row})
     scored = ScoreResult([0.5] * 3, served, compute_degradation(shape.outputs, served))
     records = logged(PredictionEntry("r", loaded.version, loaded.plan, rows, at, scored, 7))
     create_table(platform.lake(), "lake.predictions_f", records)
