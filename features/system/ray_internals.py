@@ -155,7 +155,7 @@ class HAProxyCompanion(Protocol):
     log_fds: list[int]
 
     def guard(self, pid: int) -> None:
-        """Has an HAProxy process ended with the node, even if its manager is dead by then."""
+        """Ensures that an HAProxy process stops with the node, even if its manager is dead."""
         ...
 
     def refresh(self) -> None:

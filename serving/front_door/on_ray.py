@@ -104,7 +104,7 @@ class FrontDoor:
         return with_request_log(self._listeners.configure(text), self.log_fds)
 
     def guard(self, pid: int) -> None:
-        """Has an HAProxy process ended with the node."""
+        """Tells the keeper to kill this HAProxy process when the node stops."""
         assert self._keeper.stdin is not None
         with suppress(BrokenPipeError):  # somebody has killed the keeper
             self._keeper.stdin.write(b"%d\n" % pid)

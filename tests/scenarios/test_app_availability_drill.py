@@ -135,7 +135,7 @@ def kill_one_replica(drill: Drill) -> None:
 
 
 def kill_manager(drill: Drill) -> None:
-    """HAProxy goes on, and the next manager adopts it."""
+    """HAProxy keeps serving, and the next manager adopts it."""
     kill(dead := drill.platform.pid("HAProxyManager"))
     wait_until(lambda: drill.platform.pids("HAProxyManager") - {dead}, PATIENCE_S, "a new manager")
 
