@@ -23,6 +23,7 @@ from tondo.features.system import fibers
 from tondo.features.system.deadline import NO_DEADLINE, current_deadline, set_deadline
 from tondo.serving.admission.admission import Admission, set_caller
 from tondo.serving.callers import CALLER, CALLER_HEADER, RAY_CALLER, represented_caller
+from tondo.serving.capacity.busy import IdleTimer
 from tondo.serving.errors import Overloaded
 from tondo.serving.groups.admitted import AdmittedGroup, report_failed_group
 from tondo.serving.inputs.call import Call, RequestGroup, Response
@@ -147,8 +148,9 @@ class RequestHandler:
             return await self.predictor.answered(call.answer)
         request = await self.admission.admit(call.path, call.headers, call.came)
         if body is not None:
+            idle = IdleTimer()
             call.body = await body.read(call.headers)
-            if not request.left():
+            if not request.left() and idle.has_waited(since_ns=call.came):
                 request.until = CLIENT_GONE
             request.check_cost(self.admission.weigh(call.arguments.get("model", ""), call.body))
         with request:

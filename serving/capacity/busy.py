@@ -18,6 +18,8 @@ ARRIVAL_KEY = "tondo.came"
 """The key in an ASGI scope for the arrival time of the request (``perf_counter_ns``)."""
 _LONG_REQUEST_NS = 1_000_000
 _RECENT_NS = 5_000_000
+_MIN_IDLE_SHARE = 0.1
+"""Less idle time than this is just the gaps between the packets of a fast upload."""
 
 
 class BusyLoop:
@@ -118,3 +120,26 @@ class UtilizationMeter:
         """Returns the utilization as a fraction of one core."""
         previous_sample, self._last_sample = self._last_sample, self._take_sample()
         return utilization(previous_sample, self._last_sample)
+
+
+class IdleTimer:
+    """Tells a slow upload from a busy replica: only the former leaves the loop with nothing to do.
+
+    Arrival times cannot tell, because a replica that does not read also holds up the sender.
+    """
+
+    __slots__ = ("_busy_ns", "_start_ns")
+
+    def __init__(self) -> None:
+        self._start_ns, self._busy_ns = perf_counter_ns(), self._read_busy_ns()
+
+    def has_waited(self, since_ns: int) -> bool:
+        """Whether the loop was idle for a real part of the time since ``since_ns``, if known."""
+        busy_ns = max(b - a for a, b in zip(self._busy_ns, self._read_busy_ns(), strict=True))
+        now_ns = perf_counter_ns()
+        idle_ns = now_ns - self._start_ns - busy_ns
+        return idle_ns > _MIN_IDLE_SHARE * (now_ns - (since_ns or self._start_ns))
+
+    @staticmethod
+    def _read_busy_ns() -> tuple[int, int]:
+        return process_time_ns() + run_queue_wait_ns(), BUSY_LOOP.answering

@@ -44,8 +44,6 @@ App = Callable[[Scope, Receive, Send], Awaitable[None]]
 _NDJSON_MEDIA_TYPES = (b"application/x-ndjson", b"application/ndjson", b"application/jsonl")
 _SLO_EXCLUDED_HEADER = (b"x-tondo-slo", b"excluded")
 """Tells HAProxy not to count a response: a client fault, or one the replica counts."""
-_SLO_LATE_BODY_HEADER = (b"x-tondo-slo", b"late-body")
-"""Says that the deadline passed before the body was read. HAProxy knows whose fault that was."""
 MAX_CONCURRENT_PUSHES = 32
 MAX_PUSHED_BYTES = 32 * 1024 * 1024
 
@@ -190,13 +188,11 @@ class PredictionApp:
         headers = error_headers(error)
         if DIRECT_HEADER in call.headers or (status == 504 and not self._caused_timeout(call)):
             headers = (*headers, _SLO_EXCLUDED_HEADER)
-        elif status == 504 and current_deadline().until == CLIENT_GONE:
-            headers = (*headers, _SLO_LATE_BODY_HEADER)
         return _build_http_response(status, Reply(body, PROBLEM_JSON, headers), call.id)
 
     def _caused_timeout(self, call: Call) -> bool:
-        """Whether a timeout was the service's fault, unless the client was slow to send."""
-        if call.operation.is_cheap:
+        """Whether a timeout was the service's fault."""
+        if call.operation.is_cheap or current_deadline().until == CLIENT_GONE:
             return False
         return self.admission.is_at_fault(call.path, 504, call.headers)
 

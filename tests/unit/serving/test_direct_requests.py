@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import tracemalloc
+from functools import partial
+from time import perf_counter_ns
 from typing import Any
 
 import orjson
 import pytest
 
+from tests.support.serving.surfaces_alike import serve
 from tests.unit.conftest import BODY
+from tondo.features.durations import SECOND
 from tondo.features.errors import DeadlinePassed
+from tondo.serving.capacity.busy import ARRIVAL_KEY
 from tondo.serving.front_door.request_counts import RequestCounts
 
 PATH, NDJSON = "/v1/models/late/predict", "application/x-ndjson"
@@ -62,6 +67,37 @@ def test_a_timeout_is_excluded_if_the_client_allowed_less_than_promised(
     monkeypatch.setattr(type(replica.predictor), "predict", predict)
     status, headers, _ = replica.ask(PATH, headers=[(b"x-request-timeout-seconds", timeout)])
     assert (status, "x-tondo-slo" in headers) == (504, is_excluded)
+
+
+@pytest.mark.parametrize(("parts", "busy_with"), [(1, "process_time_ns"), (3, "run_queue_wait_ns")])
+@pytest.mark.parametrize(
+    ("queued_s", "busy_s", "idle_s", "is_ours"),
+    [(0, 0.06, 0, True), (0, 0, 0.06, False), (0, 0.06, 0.3, False), (5, 0, 0.001, True)],
+)
+def test_a_late_body_is_a_failure_unless_the_replica_was_waiting_for_it(
+    replica, monkeypatch, busy_with, parts, queued_s, busy_s, idle_s, is_ours
+):
+    """For the front door and in the replica's own counts, however the body is split."""
+    serve(replica, deadline_us=8 * SECOND)
+    left, sent = [*range(parts)], []
+    times = {"perf_counter_ns": perf_counter_ns(), "process_time_ns": 0, "run_queue_wait_ns": 0}
+    for name in times:
+        monkeypatch.setattr(f"tondo.serving.capacity.busy.{name}", partial(times.get, name))
+
+    async def receive():
+        times["perf_counter_ns"] += (busy_s + idle_s) * 1e9 / parts
+        times[busy_with] += busy_s * 1e9 / parts
+        replica.clock.advance(9 * SECOND)
+        return {"type": "http.request", "body": b" ", "more_body": left.pop() > 0}
+
+    async def send(message):
+        sent.append(message)
+
+    came = times["perf_counter_ns"] - queued_s * 10**9
+    scope = {"type": "http", "method": "POST", "path": PATH, "query_string": b"", "headers": []}
+    asyncio.run(replica.app(scope | {ARRIVAL_KEY: came}, receive, send))
+    assert (sent[0]["status"], b"x-tondo-slo" in dict(sent[0]["headers"])) == (504, not is_ours)
+    assert replica.app.admission.outcomes()["late"][1] == is_ours
 
 
 @pytest.mark.thorough
