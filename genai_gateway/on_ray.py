@@ -16,7 +16,7 @@ from ray import serve
 from ray.util import metrics as ray_metrics
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-from tondo.features.system.ray_internals import (
+from tondo.features.system.ray_internals.serve import (
     delete_application,
     get_serve_applications,
     wait_for_proxies,

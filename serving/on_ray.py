@@ -24,11 +24,11 @@ from tondo.features.errors import Unavailable
 from tondo.features.system.blocking import outside_event_loop
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.deadline import Deadline
-from tondo.features.system.ray_internals import (
+from tondo.features.system.ray_internals.cluster import observe_all
+from tondo.features.system.ray_internals.serve import (
     bind_to_node_address,
     delete_application,
     get_serve_applications,
-    observe_all,
     serve_latency_buckets,
     with_fixed_version,
 )

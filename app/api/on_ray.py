@@ -25,7 +25,7 @@ from tondo.app.installation.other_nodes import home_placement
 from tondo.app.monitoring.diagnostics import API_APP_NAME
 from tondo.features.system.clock import Clock
 from tondo.features.system.fast_imports import fast_imports
-from tondo.features.system.ray_internals import bind_to_node_address, get_serve_applications
+from tondo.features.system.ray_internals.serve import bind_to_node_address, get_serve_applications
 from tondo.serving.capacity.node_pools import UNRESERVED_NODE_SELECTOR
 
 _SCRAPE_INTERVAL_S = 30.0

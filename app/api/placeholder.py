@@ -9,7 +9,7 @@ from tondo.app.api.problems import API_PREFIX
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import home_placement
 from tondo.app.monitoring.diagnostics import API_APP_NAME
-from tondo.features.system.ray_internals import bind_to_node_address
+from tondo.features.system.ray_internals.serve import bind_to_node_address
 
 
 class ApiPlaceholder:

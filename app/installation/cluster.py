@@ -20,7 +20,7 @@ import psutil
 from tondo.app.errors import Conflict, DamagedData, Unavailable
 from tondo.app.installation import entry_point
 from tondo.features.system.files import write_private_file
-from tondo.features.system.ray_internals import (
+from tondo.features.system.ray_internals.connection import (
     hidden_namespace,
     mute_warnings,
     prevent_reconnect,

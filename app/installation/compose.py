@@ -24,7 +24,7 @@ from tondo.app.installation.stores.online import OnlineStores
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.offline.tables.lake_location import previous_locations
-from tondo.features.system.ray_internals import refresh_auth_mode
+from tondo.features.system.ray_internals.connection import refresh_auth_mode
 from tondo.features.system.settings_types import EMBEDDED
 from tondo.serving.models.desired import load_state, save_state
 

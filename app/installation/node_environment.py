@@ -14,7 +14,7 @@ from tondo.app.installation.settings import Settings
 from tondo.app.installation.tls import tls_environment
 from tondo.app.installation.variables import CONFIG_VARIABLE
 from tondo.features.system.privacy import make_private
-from tondo.features.system.ray_internals import PRIVATE_FILES_ENV
+from tondo.features.system.ray_internals.start import PRIVATE_FILES_ENV
 from tondo.features.system.telemetry import NO_RAY_REPORTS_ENV, NO_TELEMETRY_ENV
 
 LOCAL = "/var/tmp/tondo"

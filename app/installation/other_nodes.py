@@ -21,7 +21,7 @@ from tondo.app.access.keys import exclusive_file_lock
 from tondo.app.installation.disks import is_shared
 from tondo.app.installation.home import Home
 from tondo.features.system.files import atomic_write, unique_temp_path
-from tondo.features.system.ray_internals import SharedValues
+from tondo.features.system.ray_internals.cluster import SharedValues
 
 _SHARED = SharedValues(b"tondo")
 _CLUSTER_KEY, _VERSION_KEY = "cluster", "latest"

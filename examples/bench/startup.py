@@ -31,7 +31,7 @@ from tondo.examples.bench.sandbox import Sandbox, assign_ports, create_sandbox
 
 _RAY_PROGRAM = """
 from ray.scripts.scripts import main
-from tondo.features.system.ray_internals import disable_usage_reports
+from tondo.features.system.ray_internals.start import disable_usage_reports
 disable_usage_reports()
 main()
 """

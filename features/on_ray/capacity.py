@@ -13,7 +13,7 @@ from typing import Any
 import ray
 
 from tondo.features.system.capacity import Capacity, Node, parse_node_types
-from tondo.features.system.ray_internals import SharedValues, detached_actor_resources
+from tondo.features.system.ray_internals.cluster import SharedValues, detached_actor_resources
 from tondo.features.values.yaml_text import parse_unquoted, read_yaml_text
 
 _CLUSTER_FILE = "~/ray_bootstrap_config.yaml"

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from tondo.features.system.fast_imports import fast_imports
-from tondo.features.system.ray_internals import start_private_ray
+from tondo.features.system.ray_internals.start import start_private_ray
 
 with fast_imports():
     import ray
@@ -32,7 +32,8 @@ with fast_imports():
         infer_columns,
     )
     from tondo.features.system.capacity import requested_amounts
-    from tondo.features.system.ray_internals import matches_selector, watch_datasets
+    from tondo.features.system.ray_internals.callbacks import watch_datasets
+    from tondo.features.system.ray_internals.cluster import matches_selector
 
 _MIN_PRIVATE_CPUS = 8
 """As on a platform. With one per core, two actors would leave a laptop none to read the input."""

@@ -13,11 +13,10 @@ from functools import partial
 import orjson
 
 from tondo.features.system.clock import SystemClock
-from tondo.features.system.ray_internals import (
-    HAProxyNode,
-    SharedValues,
+from tondo.features.system.ray_internals.cluster import SharedValues
+from tondo.features.system.ray_internals.haproxy import HAProxyNode, prepare_haproxy
+from tondo.features.system.ray_internals.serve import (
     keep_replicas_during_recovery,
-    prepare_haproxy,
     split_replica_port,
 )
 from tondo.serving.front_door.listeners import LOOPBACK, Listeners, with_request_log

@@ -247,13 +247,13 @@ def test_third_parties_stay_where_they_belong(modules: list[Any]) -> None:
     assert not astray
 
 
-def test_one_file_uses_internals_of_ray(modules: list[Any]) -> None:
+def test_one_package_uses_internals_of_ray(modules: list[Any]) -> None:
     """Names that begin with an underscore, and what Ray calls experimental."""
     internal = re.compile(
         r"\bray\.(\w+\.)*(_|experimental)|\b_internal(_kv)?\b|\b_get_global_client"
     )
-    using = [module.path for module in modules if internal.search(module.text)]
-    assert using == ["features/system/ray_internals.py"]
+    using = {module.path.rpartition("/")[0] for module in modules if internal.search(module.text)}
+    assert using == {"features/system/ray_internals"}
 
 
 def test_calls_that_macos_lacks_are_in_one_module_per_package(modules: list[Any]) -> None:

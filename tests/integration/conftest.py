@@ -13,7 +13,7 @@ import pytest
 
 from tests.conftest import ROOT
 from tests.support.ports import free_port, free_ports
-from tondo.features.system.ray_internals import start_private_ray
+from tondo.features.system.ray_internals.start import start_private_ray
 
 if TYPE_CHECKING:
     from tests.servers.cassandra import CassandraNode

@@ -29,7 +29,7 @@ from tests.support.genai_gateway.gateway_world import (
     model_server,
 )
 from tests.support.ports import free_ports
-from tondo.features.system.ray_internals import with_rules
+from tondo.features.system.ray_internals.haproxy import with_rules
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.money.redis import RedisLedger, RedisLedgerConfig
 from tondo.genai_gateway.money.sql import LEASE_DURATION

@@ -25,7 +25,7 @@ subprocess.run([sys.executable, "-c", {ONNX_SESSION!r}], env=child_environment(N
 """
 PRIVATE_RAY = """
 import ray
-from tondo.features.system.ray_internals import start_private_ray
+from tondo.features.system.ray_internals.start import start_private_ray
 with start_private_ray(num_cpus=1):
     assert ray.get(ray.remote(lambda: 7).remote()) == 7
 """

@@ -19,7 +19,7 @@ PROGRAM = """
 import sys, ray
 from pathlib import Path
 from tests.support.other_users import open_files
-from tondo.features.system.ray_internals import start_private_ray
+from tondo.features.system.ray_internals.start import start_private_ray
 folder = Path(sys.argv[1])
 with start_private_ray(num_cpus=1, object_store_memory=80_000_000, _temp_dir=str(folder)):
     ray.get(ray.remote(lambda: print("a row")).remote())

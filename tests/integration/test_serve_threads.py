@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from ray import cloudpickle
 from ray.serve.config import RequestRouterConfig
 
-from tondo.features.system.ray_internals import allow_serve_calls_in_threads
+from tondo.features.system.ray_internals.serve import allow_serve_calls_in_threads
 
 
 def test_overlapping_threads_both_get_their_configuration(monkeypatch):

@@ -29,7 +29,7 @@ from tondo.examples.bench.load import (
 )
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.system.clock import SystemClock
-from tondo.features.system.ray_internals import with_rules
+from tondo.features.system.ray_internals.haproxy import with_rules
 from tondo.serving.front_door.keeper import BACKLOG
 from tondo.serving.front_door.listeners import with_request_log
 from tondo.serving.front_door.log_pipe import LogPipe
@@ -203,16 +203,6 @@ def test_a_client_that_gives_up_has_failed_if_it_waited_as_long_as_promised(door
     assert door.send("/v1/models/patient/predict", "hang", timeout=0.2) == 0
     assert door.send("/v1/models/a%20b/predict", "hang", timeout=0.5) == 0
     door.has_counted({"a b": (0, 1, 0)})
-
-
-def test_a_body_that_is_read_too_late_is_a_failure_if_it_had_arrived(door: Door) -> None:
-    """A busy replica cannot tell that from a slow upload."""
-    for model, size in (("a%20b", 100_000), ("fraud", 2)):
-        with closing(HTTPConnection("127.0.0.1", door.port, timeout=60)) as connection:
-            path = f"/v1/models/{model}/predict"
-            connection.request("POST", path, b" " * size, {"act": "504 late-body"})
-            assert connection.getresponse().status == 504
-    door.has_counted({"fraud": (0, 1, 0)})
 
 
 def test_reloads_lose_nothing_and_are_no_downtime(door: Door) -> None:

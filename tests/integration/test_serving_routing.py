@@ -25,8 +25,8 @@ import pytest
 from tests.servers.process import ServerProcess, missing
 from tests.support.app.installation import assert_eventually, wait_until
 from tests.support.ports import free_port
-from tondo.features.system import ray_internals
-from tondo.features.system.ray_internals import with_rules
+from tondo.features.system.ray_internals import serve as serve_internals
+from tondo.features.system.ray_internals.haproxy import with_rules
 from tondo.serving.environment import serve_environment
 
 MODELS = [f"team{i % 7}.model_{i}" for i in range(400)]
@@ -351,12 +351,12 @@ def test_a_new_controller_waits_for_replicas_for_two_minutes_at_most(
     from ray.serve._private.deployment_state import DeploymentState, DeploymentStateManager
 
     clock, check, scale = Mock(return_value=1_000), Mock(), Mock()
-    monkeypatch.setattr(ray_internals, "time", SimpleNamespace(monotonic=clock))
+    monkeypatch.setattr(serve_internals, "time", SimpleNamespace(monotonic=clock))
     monkeypatch.setattr(controller, "RECOVERING_LONG_POLL_BROADCAST_TIMEOUT_S", 10)
     monkeypatch.setattr(DeploymentStateManager, "update", Mock(return_value=is_recovering))
     monkeypatch.setattr(DeploymentState, "_check_startup_replicas", check)
     monkeypatch.setattr(DeploymentState, "scale_deployment_replicas", scale)
-    ray_internals.keep_replicas_during_recovery()
+    serve_internals.keep_replicas_during_recovery()
 
     clock.return_value += seconds
     assert DeploymentStateManager.update("manager") is is_recovering

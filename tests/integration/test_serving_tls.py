@@ -23,7 +23,7 @@ from tondo.app.installation.cluster import haproxy_binary
 from tondo.app.installation.node_certificate import issue_node_certificate, node_files
 from tondo.app.installation.settings import TlsSettings
 from tondo.features.system.clock import SystemClock
-from tondo.features.system.ray_internals import with_rules
+from tondo.features.system.ray_internals.haproxy import with_rules
 from tondo.serving.front_door.listeners import Listeners
 from tondo.serving.tls.options import TlsOptions
 

@@ -18,7 +18,8 @@ from tests.support.app.installation import wait_until
 from tests.support.training.killed_search import made_job
 from tests.support.training.killed_training import KilledTraining, attempts_of
 from tondo.features.system.compute_time import total_worker_time
-from tondo.features.system.ray_internals import create_trainer_class, is_draining
+from tondo.features.system.ray_internals.callbacks import create_trainer_class
+from tondo.features.system.ray_internals.cluster import is_draining
 from tondo.training.errors import TrainingError
 from tondo.training.on_ray import RayTrainer
 from tondo.training.on_ray.checkpoint_index import INDEX_FILE

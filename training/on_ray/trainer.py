@@ -27,7 +27,8 @@ from tondo.features.on_ray.task_runner import TaskRunner
 from tondo.features.system.capacity import requested_amounts
 from tondo.features.system.compute_time import ComputeMeter, ComputeTime, count
 from tondo.features.system.lake_files import resolve_file_system
-from tondo.features.system.ray_internals import create_trainer_class, is_draining
+from tondo.features.system.ray_internals.callbacks import create_trainer_class
+from tondo.features.system.ray_internals.cluster import is_draining
 from tondo.features.system.shared_files import open_share
 from tondo.features.system.storage import copy_recursive
 from tondo.training.definition.task_options import minimum_workers

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 import orjson
 
 from tondo.features.system.files import atomic_write, unique_temp_path
-from tondo.features.system.ray_internals import SharedValues
+from tondo.features.system.ray_internals.cluster import SharedValues
 
 _SHARED_VALUES = SharedValues(b"tondo-training")
 _SUFFIX = ".json"

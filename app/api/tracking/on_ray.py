@@ -20,7 +20,7 @@ from tondo.app.cluster.backup import open_primary_platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import home_placement
 from tondo.app.installation.services import MLFLOW
-from tondo.features.system.ray_internals import (
+from tondo.features.system.ray_internals.serve import (
     bind_to_node_address,
     get_serve_applications,
     wait_for_proxies,

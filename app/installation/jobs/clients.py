@@ -13,7 +13,11 @@ from typing import Any
 
 from tondo.app.access.roles import PROJECT_HEADER
 from tondo.app.installation.jobs.submitters import current_submitter, job_token
-from tondo.features.system.ray_internals import build_cluster_info, find_dashboard, is_state_client
+from tondo.features.system.ray_internals.dashboard import (
+    build_cluster_info,
+    find_dashboard,
+    is_state_client,
+)
 
 
 def get_job_submission_client_cluster_info(

@@ -9,7 +9,9 @@ from typing import Any
 
 from tondo.app.errors import AppError, Conflict, NotFound, Unavailable
 from tondo.app.installation.cluster import JOB_NICENESS_VARIABLE, Cluster, silence_ray_logs
-from tondo.features.system.ray_internals import job_client, kill_job_supervisor, refresh_auth_mode
+from tondo.features.system.ray_internals.cluster import kill_job_supervisor
+from tondo.features.system.ray_internals.connection import refresh_auth_mode
+from tondo.features.system.ray_internals.dashboard import job_client
 
 _POLL_INTERVAL_S = 0.5
 _SETTLE_S = 5

@@ -13,7 +13,7 @@ from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.examples.bench.arms.echo import echo
 from tondo.examples.bench.processes import HOST
 from tondo.features.system.child_process import with_tondo_on_path
-from tondo.features.system.ray_internals import start_private_ray
+from tondo.features.system.ray_internals.start import start_private_ray
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import read_config

@@ -14,7 +14,7 @@ import xgboost
 from ray import serve
 from starlette.requests import Request
 
-from tondo.features.system.ray_internals import start_private_ray
+from tondo.features.system.ray_internals.start import start_private_ray
 
 
 class StockModel:

@@ -31,7 +31,7 @@ from tondo.features.derived.refresh import derive
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.system.child_process import with_tondo_on_path
-from tondo.features.system.ray_internals import start_private_ray
+from tondo.features.system.ray_internals.start import start_private_ray
 
 _LOADS = 20
 _FIRST_ORDER_AT = 1_600_000_000_000_000

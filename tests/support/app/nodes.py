@@ -40,7 +40,7 @@ from tondo.app.installation.settings import load_settings
 from tondo.app.version import RELEASE
 from tondo.features.online.provenance import Version
 from tondo.features.online.view_ids import view_id
-from tondo.features.system.ray_internals import disable_usage_reports
+from tondo.features.system.ray_internals.start import disable_usage_reports
 
 PARTITIONS = 3
 VIEW = ping_view(PARTITIONS)

@@ -16,7 +16,8 @@ from tests.support.app.installation import assert_eventually
 from tests.support.authority import Authority
 from tondo.app.installation.node_certificate import issue_node_certificate
 from tondo.app.installation.settings import TlsSettings
-from tondo.features.system.ray_internals import refresh_auth_mode, start_private_ray
+from tondo.features.system.ray_internals.connection import refresh_auth_mode
+from tondo.features.system.ray_internals.start import start_private_ray
 from tondo.serving.front_door.on_ray import set_in_rotation
 from tondo.serving.tls.nodes import NodeFiles
 from tondo.serving.web.response_buffering import enable_write_coalescing

@@ -25,7 +25,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.stores.installation import Installation
 from tondo.features.system.progress import ProgressCallback
-from tondo.features.system.ray_internals import disconnect
+from tondo.features.system.ray_internals.connection import disconnect
 
 _STEP_COUNT = 3
 _GRACE_PERIOD_S = 15.0

@@ -20,7 +20,7 @@ from tondo.app.installation.tls import tls_environment
 from tondo.app.installation.variables import CLUSTER_VARIABLE
 from tondo.features.system.child_process import with_tondo_on_path
 from tondo.features.system.privacy import create_private_folder
-from tondo.features.system.ray_internals import HEAD_PROGRAM, PRIVATE_FILES_ENV
+from tondo.features.system.ray_internals.start import HEAD_PROGRAM, PRIVATE_FILES_ENV
 from tondo.features.system.ray_token import ensure_private_token
 from tondo.features.system.telemetry import NO_TELEMETRY_ENV
 from tondo.serving.environment import TLS_ENV, WITHOUT_HAPROXY_ENV, serve_environment

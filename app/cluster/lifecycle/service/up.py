@@ -63,7 +63,7 @@ from tondo.app.installation.stores.installation import Installation
 from tondo.app.installation.tls import local_url, public_url
 from tondo.app.version import RELEASE
 from tondo.features.system.progress import ProgressCallback
-from tondo.features.system.ray_internals import disconnect
+from tondo.features.system.ray_internals.connection import disconnect
 from tondo.features.system.ray_sessions import protect_session
 from tondo.training.gallery.lock import WriterLock
 

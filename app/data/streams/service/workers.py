@@ -26,7 +26,7 @@ from tondo.app.installation.settings import single_node_settings
 from tondo.app.installation.stores.installation import Installation
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
-from tondo.features.system.ray_internals import draining_node_ids, matches_selector
+from tondo.features.system.ray_internals.cluster import draining_node_ids, matches_selector
 from tondo.serving.capacity.node_pools import RESERVED_CPU, SERVING_NODE_SELECTOR
 
 _CALL_TIMEOUT_S = 2.0

@@ -25,7 +25,7 @@ from tondo.app.models.runs.service.trainers import in_process_trainer
 from tondo.features.durations import SECOND
 from tondo.features.system.capacity import requested_amounts
 from tondo.features.system.clock import SystemClock
-from tondo.features.system.ray_internals import start_private_ray
+from tondo.features.system.ray_internals.start import start_private_ray
 from tondo.features.system.shared_files import FileShare
 from tondo.training.canvas import CanvasModel, Resources
 from tondo.training.definition.parameters import check_parameters

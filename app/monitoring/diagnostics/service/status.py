@@ -195,7 +195,7 @@ def _query_or_default[T](query: Callable[[], T], default: T) -> T:
 
 
 def _actor_states(cluster: Cluster) -> dict[str, str]:
-    from tondo.features.system.ray_internals import list_actors
+    from tondo.features.system.ray_internals.dashboard import list_actors
 
     # Without an address Ray queries the cluster that was started last on this machine.
     actors = list_actors(cluster.dashboard, limit=1_000)

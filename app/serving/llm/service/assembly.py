@@ -69,7 +69,7 @@ def build_gateway(home: str, replica: str) -> GatewayApp:
     """Builds a gateway for the installation at ``home``; Serve calls this in each replica."""
     from tondo.app.serving.llm.service.hosting.relay import ServeRelay
     from tondo.app.serving.llm.service.shared_secrets import read_shared_secrets
-    from tondo.features.system.ray_internals import bind_to_node_address
+    from tondo.features.system.ray_internals.serve import bind_to_node_address
     from tondo.genai_gateway.on_ray import RayMetricsSink
     from tondo.serving.web.response_buffering import enable_write_coalescing
     from tondo.serving.web.shell import FastPathMiddleware

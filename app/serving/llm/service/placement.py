@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from tondo.app.installation.other_nodes import HEAD_RESOURCE
-from tondo.features.system.ray_internals import matches_selector, per_node_limit
+from tondo.features.system.ray_internals.cluster import matches_selector
+from tondo.features.system.ray_internals.serve import per_node_limit
 from tondo.serving.capacity.node_pools import SERVING_NODE_SELECTOR
 
 _NODE_LABEL = "ray.io/node-id"

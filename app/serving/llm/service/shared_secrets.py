@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import orjson
 
-from tondo.features.system.ray_internals import SharedValues
+from tondo.features.system.ray_internals.cluster import SharedValues
 from tondo.genai_gateway.errors import ConfigurationError
 from tondo.genai_gateway.upstreams.credentials import load_secret
 

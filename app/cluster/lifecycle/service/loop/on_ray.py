@@ -125,7 +125,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.errors import DamagedData
 from tondo.features.system.clock import Clock
-from tondo.features.system.ray_internals import delete_application
+from tondo.features.system.ray_internals.serve import delete_application
 from tondo.serving import on_ray as predictors
 from tondo.serving.capacity.dedicated_replicas import (
     DEFAULT_LIMITS,

@@ -7,7 +7,7 @@ import ray
 from tondo.app.installation.actor_names import EVENT_WRITER_NAME
 from tondo.app.installation.cluster import actor_names
 from tondo.app.installation.settings import Settings
-from tondo.features.system.ray_internals import get_serve_applications
+from tondo.features.system.ray_internals.serve import get_serve_applications
 from tondo.serving import on_ray as predictors
 
 

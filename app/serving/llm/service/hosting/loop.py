@@ -8,7 +8,7 @@ from collections.abc import Callable
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
-from tondo.features.system.ray_internals import allow_serve_calls_in_threads
+from tondo.features.system.ray_internals.serve import allow_serve_calls_in_threads
 from tondo.training.gallery import Gallery
 
 _STARTING_INTERVAL_S = 0.25

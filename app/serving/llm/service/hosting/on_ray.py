@@ -22,7 +22,7 @@ from tondo.app.serving.llm.service.hosting.relay import (
 )
 from tondo.app.serving.llm.service.hosting.replica import ModelNotes, ModelReplica
 from tondo.features.durations import SECOND
-from tondo.features.system.ray_internals import delete_application, get_serve_applications
+from tondo.features.system.ray_internals.serve import delete_application, get_serve_applications
 from tondo.genai_gateway.hosting.sources import pinned_name
 from tondo.genai_gateway.hosting.spec import HostingError, ServerSpec
 from tondo.serving.capacity.dedicated_replicas import ReplicaResources

@@ -13,7 +13,7 @@ from typing import Any
 import orjson
 
 from tondo.features.system.extras import module_install_hint
-from tondo.features.system.ray_internals import SharedValues
+from tondo.features.system.ray_internals.cluster import SharedValues
 from tondo.genai_gateway.hosting.spec import (
     HostingError,
     ResponsePart,
