@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import importlib.util
 import os
+import shutil
 import socket
 import subprocess
 import time
@@ -15,7 +17,7 @@ from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV
 from tondo.examples.bench.processes import HOST
 from tondo.features.system.child_process import with_tondo_on_path
-from tondo.features.system.ray_internals import start_private_ray
+from tondo.features.system.ray_internals.start import start_private_ray
 
 _OBJECT_STORE_BYTES = 200_000_000
 _START_TIMEOUT_S = 30.0
@@ -25,6 +27,11 @@ def start_local_ray(cpus: int) -> None:
     """Starts a Ray cluster that lasts until ``ray.shutdown``. Call this before importing Ray."""
     os.environ.update(with_tondo_on_path(os.environ) | LOOPBACK_ONLY_ENV)
     start_private_ray(num_cpus=cpus, log_to_driver=False, object_store_memory=_OBJECT_STORE_BYTES)
+
+
+def has_redis() -> bool:
+    """Whether a Redis server and its client are installed."""
+    return bool(shutil.which("redis-server") and importlib.util.find_spec("redis"))
 
 
 @contextmanager

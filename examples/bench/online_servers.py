@@ -1,4 +1,4 @@
-"""Benchmarks Cassandra and the shared Redis cache, if they are configured.
+"""Benchmarks Redis if it is installed, and Cassandra and the shared cache if they are configured.
 
 Reports client and server CPU time, which determines the required number of replicas and servers and
 is largely unaffected by background load.
@@ -6,10 +6,13 @@ is largely unaffected by background load.
 
 from __future__ import annotations
 
+import tempfile
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from itertools import islice
+from pathlib import Path
 from statistics import fmean
 from typing import Any
 from uuid import uuid4
@@ -18,6 +21,7 @@ import numpy as np
 import psutil
 
 from tondo.examples.bench.cpu import total_cpu_seconds
+from tondo.examples.bench.local_servers import has_redis, run_redis
 from tondo.examples.bench.report import Json
 from tondo.examples.bench.synthetic_features import (
     head_cells,
@@ -44,6 +48,7 @@ _SAMPLE_KEYS = 200
 _TTL_US = 3_600_000_000
 _NO_CASSANDRA_MESSAGE = "not measured: Cassandra is not configured (TONDO_ONLINE_STORE=cassandra)"
 _NO_REDIS_MESSAGE = "not measured: no shared cache is configured (TONDO_ONLINE_CACHE_REDIS_URL)"
+_NO_REDIS_SERVER_MESSAGE = "not measured: redis-server or the extra redis is not installed"
 Plans = Mapping[str, ServicePlan]
 """Service plans by name. Two sizes separate the per-request cost from the per-view cost."""
 ServerCpuTimer = Callable[[], float | None]
@@ -77,7 +82,9 @@ def measure_cassandra(settings: OnlineSettings, plans: Plans, events: int) -> Js
             values |= _measure_reads(
                 f"cassandra_{name}", read_plan, store, lambda: _cassandra_cpu_s(settings)
             )
-        return values | _measure_writes(plan, store, lambda: _cassandra_cpu_s(settings), events)
+        return values | _measure_writes(
+            "cassandra", plan, store, lambda: _cassandra_cpu_s(settings), events
+        )
     finally:
         database.session.execute(f"DROP KEYSPACE IF EXISTS {keyspace}", timeout=_DROP_TIMEOUT_S)
 
@@ -111,6 +118,27 @@ def _cassandra_cpu_s(settings: OnlineSettings) -> float | None:
     return None
 
 
+def measure_redis(plans: Plans, events: int) -> Json:
+    """Measures the CPU cost of a temporary Redis as the store, like ``measure_cassandra``."""
+    if not has_redis():
+        return {"redis": _NO_REDIS_SERVER_MESSAGE}
+    from tondo.features.online.redis import RedisOptions, RedisStore, connect
+
+    with tempfile.TemporaryDirectory() as folder, run_redis(Path(folder)) as address:
+        client, plan = connect(RedisOptions(f"redis://{address}/0")), next(iter(plans.values()))
+        store, get_cpu_s = RedisStore(client), partial(_redis_cpu_s, client)
+        populate_store(store, plan, events, SystemClock().now())
+        values: Json = {}
+        for name, read_plan in plans.items():
+            values |= _measure_reads(f"redis_{name}", read_plan, store, get_cpu_s)
+        return values | _measure_writes("redis", plan, store, get_cpu_s, events)
+
+
+def _redis_cpu_s(client: Any) -> float:
+    times = client.info("cpu")
+    return float(times["used_cpu_user"] + times["used_cpu_sys"])
+
+
 def measure_cache(settings: OnlineSettings, plans: Plans, events: int) -> Json:
     """Measures reads from the shared Redis cache, or reports that it is not configured."""
     if not settings.cache_redis_url:
@@ -120,10 +148,7 @@ def measure_cache(settings: OnlineSettings, plans: Plans, events: int) -> Json:
     password_file = settings.cache_redis_password_file
     client = connect(RedisOptions(settings.cache_redis_url, settings.deadline_s, password_file))
 
-    def get_redis_cpu_s() -> float:
-        times: Any = client.info("cpu")
-        return float(times["used_cpu_user"] + times["used_cpu_sys"])
-
+    get_redis_cpu_s = partial(_redis_cpu_s, client)
     values: Json = {"redis_cache": "cache hits only"}
     for name, plan in plans.items():
         store, clock = MemoryStore(), SystemClock()
@@ -157,7 +182,7 @@ def _measure_reads(
 
 
 def _measure_writes(
-    plan: ServicePlan, store: OnlineStore, get_server_cpu_s: ServerCpuTimer, events: int
+    name: str, plan: ServicePlan, store: OnlineStore, get_server_cpu_s: ServerCpuTimer, events: int
 ) -> Json:
     """Measures the CPU cost per cell of repeatedly writing stream updates."""
     now = SystemClock().now()
@@ -171,7 +196,7 @@ def _measure_writes(
                 store.write_head(version, 0, batch, Head(offset, now, now))
 
     return _measure_cpu(
-        "cassandra_cell_written", write, _REWRITE_COUNT * sum(map(len, cells)), get_server_cpu_s
+        f"{name}_cell_written", write, _REWRITE_COUNT * sum(map(len, cells)), get_server_cpu_s
     )
 
 

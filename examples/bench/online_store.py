@@ -24,7 +24,7 @@ from tondo.app.cluster.lifecycle.service.ports import find_free_port
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.examples.bench.load import MAX_CONNECTIONS, LoadTarget, run_closed_loops
-from tondo.examples.bench.online_servers import measure_cache, measure_cassandra
+from tondo.examples.bench.online_servers import measure_cache, measure_cassandra, measure_redis
 from tondo.examples.bench.processes import HOST, run_server
 from tondo.examples.bench.report import Json, build_report, resolve_size
 from tondo.examples.bench.synthetic_features import (
@@ -103,6 +103,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "batch100_p99_ms": round(batch_latencies.at(99) / 1_000, 2),
             "batch100_cpu_ms": round(batch_latencies.cpu_us / 1_000, 2),
             **measure_cassandra(online_settings, plans, events),
+            **measure_redis(plans, events),
             **measure_cache(online_settings, plans, events),
             **http_stats,
         },

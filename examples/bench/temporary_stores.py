@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import importlib.util
-import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -11,7 +9,7 @@ from uuid import uuid4
 
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.examples.bench.local_servers import run_redis
+from tondo.examples.bench.local_servers import has_redis, run_redis
 from tondo.features.online.backends import OnlineSettings, cassandra_database
 
 Variables = Mapping[str, str]
@@ -29,7 +27,7 @@ def temporary_stores(folder: Path, settings: OnlineSettings) -> Iterator[dict[st
     folder.mkdir(parents=True, exist_ok=True)
     stores: dict[str, dict[str, object]] = {"embedded": {}}
     with ExitStack() as stack:
-        if shutil.which("redis-server") and importlib.util.find_spec("redis"):
+        if has_redis():
             stores["redis"] = {"redis_url": f"redis://{stack.enter_context(run_redis(folder))}/0"}
         if "cassandra" in settings.stores:
             keyspace = f"tondo_bench_{uuid4().hex[:8]}"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import shutil
 import time
 from dataclasses import replace
-from importlib.util import find_spec
 from pathlib import Path
 from statistics import mean
 
@@ -19,7 +18,7 @@ from tondo.examples.bench.growth.orders import (
     append_day,
     append_year,
 )
-from tondo.examples.bench.local_servers import run_redis, start_local_ray
+from tondo.examples.bench.local_servers import has_redis, run_redis, start_local_ray
 from tondo.examples.bench.processes import run_engine
 from tondo.examples.bench.report import Json, run_in_new_process
 from tondo.features import col, last
@@ -43,7 +42,7 @@ _LATEST_VIEW = replace(
 
 def measure(folder: Path, entities: int, feast_python: str) -> tuple[Json, dict[str, float]]:
     """Uses a temporary server. A figure that cannot be measured is replaced by the reason."""
-    if shutil.which("redis-server") is None or find_spec("redis") is None:
+    if not has_redis():
         return {"redis": "not measured: install redis-server and the extra redis"}, {}
     lake = IcebergLake(folder / "lake")
     lake.create(source_table_spec(SOURCE))

@@ -125,9 +125,9 @@ def _plan_to_json(workload: Workload, plan: CapacityEstimate, currency: str) -> 
         "load": workload,
         "replicas": {"number": plan.replicas.number, "cpu_us": round(plan.replicas.cpu_us, 1)},
         "reads": {
-            "replica_cache_hit_rate": round(1 - reads.cache.missing, 4),
-            "redis_per_s": round(workload.predictions_per_s * reads.cache.read_by),
-            "cassandra_per_s": round(workload.predictions_per_s * reads.store.read_by),
+            "replica_cache_hit_rate": round(1 - reads.redis.missing, 4),
+            "redis_per_s": round(workload.predictions_per_s * reads.redis.read_by),
+            "cassandra_per_s": round(workload.predictions_per_s * reads.cassandra.read_by),
         },
         "nodes": [
             {

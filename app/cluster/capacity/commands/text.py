@@ -61,13 +61,15 @@ def _format_table(
 
 
 def _format_read_load_rows(workload: Workload, plan: CapacityEstimate) -> list[list[str]]:
-    cache, store = plan.replicas.reads.cache, plan.replicas.reads.store
+    redis, cassandra = plan.replicas.reads.redis, plan.replicas.reads.cassandra
     rate = workload.predictions_per_s
-    return [
-        ["replica caches", f"{1 - cache.missing:.1%}", _UNKNOWN_PLACEHOLDER],
-        ["Redis", f"{cache.missing - store.missing:.1%}", f"{rate * cache.read_by:,.0f}"],
-        ["Cassandra", f"{store.missing:.1%}", f"{rate * store.read_by:,.0f}"],
+    rows = [
+        ["replica caches", f"{1 - redis.missing:.1%}", _UNKNOWN_PLACEHOLDER],
+        ["Redis", f"{redis.missing - cassandra.missing:.1%}", f"{rate * redis.read_by:,.0f}"],
     ]
+    if any(group.kind == "cassandra" for group in plan.nodes):
+        rows.append(["Cassandra", f"{cassandra.missing:.1%}", f"{rate * cassandra.read_by:,.0f}"])
+    return rows
 
 
 def _format_node_count(nodes: NodeGroup) -> str:

@@ -14,6 +14,7 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.settings import CONFIG_DIR
 
 _DEFAULTS_FILE = CONFIG_DIR / "capacity" / "measured.json"
+STEADY_SHARE = "steady.flights.share_of_peak"
 _REPORT_HINT = "Create a report with tondo bench NAME --json FILE."
 
 
@@ -46,6 +47,11 @@ def load_measurements(file: Path | None = None) -> Measurements:
     overrides: dict[str, BenchmarkValue] = {}
     for report in _read_reports(file):
         overrides |= _extract_measurements(report, file.name)
+        if report.get("name") == "steady" and STEADY_SHARE not in overrides:
+            raise BadInput(
+                f"{file} has no steady rate, because no rate held the latency limits",
+                "Measure on a quiet machine: tondo bench steady --json steady.json",
+            )
     common_names = overrides.keys() & defaults.keys()
     if not common_names:
         benchmarks = ", ".join(sorted({name.partition(".")[0] for name in defaults}))

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tondo.app.cluster.capacity.results import Workload
 from tondo.app.cluster.capacity.service.measurements import Measurements
 from tondo.app.cluster.capacity.service.prices import NodeKind, NodeType, Prices
 from tondo.app.cluster.capacity.service.serving import SHARED_CACHE_TTL_S, ReplicaEstimate
 from tondo.app.installation.settings import Settings
-from tondo.features.system.ray_internals import haproxy_threads
+from tondo.features.system.ray_internals.haproxy import haproxy_threads
 from tondo.serving.capacity.autoscaling import TARGET_LOAD
 from tondo.serving.capacity.caches import PopularityDistribution
 
@@ -104,12 +104,30 @@ def size_cache_nodes(
     """Sizes the shared Redis cache. It has no spares: losing a node only adds latency."""
     cell_count = workload.views * popularity.held(workload.predictions_per_s, SHARED_CACHE_TTL_S)
     size = cell_count * benchmarks["online-store.redis_cache_5_views_bytes_per_cell"]
-    cpus = workload.predictions_per_s * replicas.reads.cache.server_us / 1e6
+    cpus = workload.predictions_per_s * replicas.reads.redis.server_us / 1e6
     nodes_for_memory = size / (prices.nodes["redis"].memory_gb * GB)
     return _size_group("redis", {"CPU": cpus / TARGET_LOAD, "memory": nodes_for_memory}, cpus, size)
 
 
-def size_store_nodes(
+def size_redis_nodes(
+    workload: Workload,
+    replicas: ReplicaEstimate,
+    benchmarks: Measurements,
+    prices: Prices,
+    refresh_writes_per_s: float,
+) -> NodeGroup:
+    """Sizes Redis as the store: primaries that use one core each, and a replica for each."""
+    read_us = workload.predictions_per_s * replicas.reads.redis.server_us
+    writes_per_s = workload.events_per_s + refresh_writes_per_s
+    write_us = writes_per_s * benchmarks["online-store.redis_cell_written_server_cpu_us"]
+    cpus, size = (read_us + write_us) / 1e6, _store_bytes(workload, benchmarks)
+    nodes_for_memory = size / (prices.nodes["redis"].memory_gb * GB)
+    needs = {"CPU": cpus / TARGET_LOAD, "memory": nodes_for_memory}
+    group = _size_group("redis", needs, cpus + write_us / 1e6, 2 * size)
+    return replace(group, number=2 * group.number, spare=group.number)
+
+
+def size_cassandra_nodes(
     workload: Workload,
     replicas: ReplicaEstimate,
     benchmarks: Measurements,
@@ -125,14 +143,13 @@ def size_store_nodes(
         prices.nodes["cassandra"],
         replication_factor(workload.node_availability, workload.availability),
     )
-    read_us = workload.predictions_per_s * replicas.reads.store.server_us * (replication // 2 + 1)
+    read_us = (
+        workload.predictions_per_s * replicas.reads.cassandra.server_us * (replication // 2 + 1)
+    )
     writes_per_s = workload.events_per_s + refresh_writes_per_s
     write_us = writes_per_s * benchmarks["online-store.cassandra_cell_written_server_cpu_us"]
     cpus = (read_us + write_us * replication) / 1e6
-    # The benchmark measured five aggregations. Scale linearly for larger views.
-    scale = max(1.0, workload.features / workload.views / _BENCHMARK_AGGREGATIONS)
-    entity_bytes = benchmarks["stream.online_bytes_per_key"] * scale
-    size = workload.entities * workload.views * entity_bytes * _VERSIONS_PER_VIEW * replication
+    size = _store_bytes(workload, benchmarks) * replication
     nodes_by_resource = {
         "CPU": cpus / TARGET_LOAD / node.cpus,
         "disk": size / _usable_disk_bytes(node),
@@ -140,6 +157,14 @@ def size_store_nodes(
     return _size_group(
         "cassandra", nodes_by_resource | {f"{replication} copies": replication}, cpus, size
     )
+
+
+def _store_bytes(workload: Workload, benchmarks: Measurements) -> float:
+    """Returns the size of one copy of the online store."""
+    # The benchmark measured five aggregations. Scale linearly for larger views.
+    scale = max(1.0, workload.features / workload.views / _BENCHMARK_AGGREGATIONS)
+    entity_bytes = benchmarks["stream.online_bytes_per_key"] * scale
+    return workload.entities * workload.views * entity_bytes * _VERSIONS_PER_VIEW
 
 
 def size_log_nodes(workload: Workload, prices: Prices) -> NodeGroup:

@@ -18,12 +18,13 @@ from tondo.app.cluster.capacity.service.nodes import (
     NodeGroup,
     prediction_writer_cpus,
     size_cache_nodes,
+    size_cassandra_nodes,
     size_log_nodes,
+    size_redis_nodes,
     size_serving_nodes,
-    size_store_nodes,
 )
 from tondo.app.cluster.capacity.service.prices import Prices
-from tondo.app.cluster.capacity.service.serving import ReplicaEstimate, plan_replicas
+from tondo.app.cluster.capacity.service.serving import ReplicaEstimate, Store, plan_replicas
 from tondo.app.installation.settings import ServingSettings, Settings
 from tondo.serving.capacity.caches import PopularityDistribution
 
@@ -63,16 +64,28 @@ class CapacityEstimate:
 def plan_capacity(
     workload: Workload, benchmarks: Measurements, prices: Prices, settings: Settings
 ) -> CapacityEstimate:
-    """Plans capacity for peak load, at no more than 60% utilization."""
+    """Plans capacity for peak load, at no more than 60% utilization.
+
+    Several machines cannot share the embedded store, so its plan has Cassandra.
+    """
+    store: Store = "redis" if settings.online.store == "redis" else "cassandra"
     popularity = PopularityDistribution.zipf(workload.entities, workload.exponent)
-    replicas = plan_replicas(workload, popularity, benchmarks, settings.serving.model_bytes)
+    replicas = plan_replicas(workload, popularity, benchmarks, settings.serving.model_bytes, store)
     loads = plan_materialization(workload, benchmarks)
     serving_group = size_serving_nodes(workload, replicas, benchmarks, prices, settings, loads.cpus)
+    if store == "redis":
+        store_groups = [
+            size_redis_nodes(workload, replicas, benchmarks, prices, loads.writes_per_s)
+        ]
+    else:
+        store_groups = [
+            size_cache_nodes(workload, replicas, popularity, benchmarks, prices),
+            size_cassandra_nodes(workload, replicas, benchmarks, prices, loads.writes_per_s),
+        ]
     nodes = [
         NodeGroup("head", 1, 0, 0, 0, "one, without replicas"),
         serving_group,
-        size_cache_nodes(workload, replicas, popularity, benchmarks, prices),
-        size_store_nodes(workload, replicas, benchmarks, prices, loads.writes_per_s),
+        *store_groups,
         *([size_log_nodes(workload, prices)] if workload.events_per_s else []),
     ]
     cpu_hour_price = settings.training.cpu_hour_price
@@ -93,7 +106,7 @@ def plan_capacity(
         storage_bytes=storage_bytes,
         storage_monthly=None if price is None else storage_bytes / GB * price,
         limits=_find_bottlenecks(
-            workload, replicas, loads, serving_group, benchmarks, settings.serving
+            workload, replicas, loads, serving_group, benchmarks, settings.serving, store
         ),
         measured=sorted(benchmarks.used.values(), key=lambda measurement: measurement.name),
     )
@@ -106,6 +119,7 @@ def _find_bottlenecks(
     nodes: NodeGroup,
     benchmarks: Measurements,
     settings: ServingSettings,
+    store: Store,
 ) -> list[Bottleneck]:
     """Returns the bottlenecks, highest utilization first."""
     rate, port_count = (
@@ -113,6 +127,11 @@ def _find_bottlenecks(
         settings.last_replica_port - settings.first_replica_port,
     )
     writer_load = prediction_writer_cpus(workload, benchmarks) / (nodes.number - nodes.spare)
+    redis_part, redis_setting = (
+        ("the online store", "redis_url")
+        if store == "redis"
+        else ("the shared cache", "cache_redis_url")
+    )
     bottlenecks = [
         Bottleneck(
             "the prediction writer", writer_load,
@@ -133,8 +152,8 @@ def _find_bottlenecks(
             "Stream the source instead, or split the view.",
         ),
         Bottleneck(
-            "the shared cache", rate * replicas.reads.cache.server_us / 1e6,
-            "Redis uses one core", "Point online.cache_redis_url to a Redis Cluster.",
+            redis_part, rate * replicas.reads.redis.server_us / 1e6,
+            "Redis uses one core", f"Point online.{redis_setting} to a Redis Cluster.",
         ),
         Bottleneck(
             "the ports of replicas", replicas.number / (port_count + 1),

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
+from typing import Literal
 
 from tondo.app.cluster.capacity.results import Workload
-from tondo.app.cluster.capacity.service.measurements import Measurements
+from tondo.app.cluster.capacity.service.measurements import STEADY_SHARE, Measurements
 from tondo.serving.capacity.autoscaling import TARGET_LOAD
 from tondo.serving.capacity.caches import PopularityDistribution
 
@@ -17,6 +18,8 @@ REPLICA_CACHE_TTL_S, SHARED_CACHE_TTL_S = 60.0, 300.0
 _MIN_VIEWS, _MAX_VIEWS = 1, 5
 """The number of views per request in the online store benchmarks."""
 _MAX_ITERATIONS = 100
+
+Store = Literal["cassandra", "redis"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,10 +38,10 @@ class TierLoad:
 
 @dataclass(frozen=True, slots=True)
 class ReadLoad:
-    """The read load on the shared cache and the online store."""
+    """The read load on Redis, as the shared cache or the store, and on Cassandra behind it."""
 
-    cache: TierLoad
-    store: TierLoad
+    redis: TierLoad
+    cassandra: TierLoad
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +58,7 @@ def plan_replicas(
     popularity: PopularityDistribution,
     benchmarks: Measurements,
     model_bytes: int,
+    store: Store,
 ) -> ReplicaEstimate:
     """Finds the fewest replicas that meet the latency limits and the autoscaler's target.
 
@@ -63,10 +67,10 @@ def plan_replicas(
     """
     min_replicas = max(1, math.ceil(workload.models * workload.model_bytes / model_bytes))
     base_cpu_us, replica_count = _prediction_cpu_us(workload, benchmarks), min_replicas
-    load = min(TARGET_LOAD, benchmarks["steady.flights.share_of_peak"])
+    load = min(TARGET_LOAD, benchmarks[STEADY_SHARE])
     for _ in range(_MAX_ITERATIONS):
-        reads = plan_reads(workload, popularity, benchmarks, replica_count)
-        cpu_us = base_cpu_us + reads.cache.client_us + reads.store.client_us
+        reads = plan_reads(workload, popularity, benchmarks, replica_count, store)
+        cpu_us = base_cpu_us + reads.redis.client_us + reads.cassandra.client_us
         required_count = max(
             min_replicas, math.ceil(workload.predictions_per_s * cpu_us / 1e6 / load)
         )
@@ -94,17 +98,21 @@ def plan_reads(
     popularity: PopularityDistribution,
     benchmarks: Measurements,
     replicas: float,
+    store: Store,
 ) -> ReadLoad:
-    """Estimates shared cache and store reads for the given number of replicas."""
+    """Estimates the reads of so many replicas. Only Cassandra has a shared cache."""
     rate, total_hit_rate = workload.predictions_per_s, workload.hit_rate
     if total_hit_rate is None:
         total_hit_rate = popularity.hit_rate(rate, SHARED_CACHE_TTL_S)
     local_hit_rate = min(total_hit_rate, popularity.hit_rate(rate / replicas, REPLICA_CACHE_TTL_S))
+    if store == "redis":
+        redis = _estimate_tier("online-store.redis", workload.views, 1 - local_hit_rate, benchmarks)
+        return ReadLoad(redis, cassandra=TierLoad(0.0, 0.0, 0.0, 0.0))
     return ReadLoad(
-        cache=_estimate_tier(
+        redis=_estimate_tier(
             "online-store.redis_cache", workload.views, 1 - local_hit_rate, benchmarks
         ),
-        store=_estimate_tier(
+        cassandra=_estimate_tier(
             "online-store.cassandra", workload.views, 1 - total_hit_rate, benchmarks
         ),
     )

@@ -73,6 +73,24 @@ def test_replicas_are_sized_from_the_steady_rate(tmp_path: Path) -> None:
     for share in (0.1, 0.3, 0.6, 0.9):
         count, busy_cores = replicas(share)
         assert count == math.ceil(busy_cores / min(share, 0.6))
+    with pytest.raises(BadInput, match="no rate held"):
+        replicas(None)
+
+
+def test_the_plan_is_for_the_configured_store(tondo, monkeypatch):
+    """Redis then answers every miss, holds all entities, and each primary has a replica."""
+    monkeypatch.setenv("TONDO_ONLINE_STORE", "redis")
+
+    def plan(**change):
+        load, settings = replace(LOAD, **change), load_settings()
+        return plan_capacity(load, load_measurements(), load_prices(), settings)
+
+    large = plan(entities=10**9)
+    (redis,) = (each for each in large.nodes if each.kind in ("redis", "cassandra"))
+    primaries = math.ceil(redis.bytes / 2 / (load_prices().nodes["redis"].memory_gb * 1e9))
+    assert (redis.kind, redis.number, redis.spare) == ("redis", 2 * primaries, primaries)
+    assert number(plan(entities=10**4, predictions_per_s=10**7), "redis") > 2
+    assert "cassandra" not in tondo("capacity", "--predictions-per-s", "20000").stdout.lower()
 
 
 def test_stream_workers_are_sized_from_the_rate_with_many_entities(tmp_path: Path) -> None:
@@ -127,7 +145,7 @@ def test_a_refresh_interval_must_be_positive(tondo):
 def test_more_replicas_find_less_in_their_caches() -> None:
     """Each sees fewer requests, so the cost of a prediction grows with the load."""
     hits = [
-        1 - planned(replace(LOAD, models=models)).replicas.reads.cache.missing
+        1 - planned(replace(LOAD, models=models)).replicas.reads.redis.missing
         for models in (1, 10_000_000, 100_000_000)
     ]
     assert sorted(hits, reverse=True) == hits

@@ -56,8 +56,12 @@ def test_reads_are_as_in_a_simulation(views: int, replicas: int) -> None:
     """The share of predictions that reach each tier, for any number of views and replicas."""
     load = replace(LOAD, predictions_per_s=RATE, entities=ENTITIES, views=views, hit_rate=None)
     found = plan_reads(
-        load, PopularityDistribution.zipf(ENTITIES, LOAD.exponent), load_measurements(), replicas
+        load,
+        PopularityDistribution.zipf(ENTITIES, LOAD.exponent),
+        load_measurements(),
+        replicas,
+        "cassandra",
     )
     beyond, stored = played(views, replicas)
-    assert found.cache.read_by == pytest.approx(beyond, rel=0.05)
-    assert found.store.read_by == pytest.approx(stored, rel=0.05)
+    assert found.redis.read_by == pytest.approx(beyond, rel=0.05)
+    assert found.cassandra.read_by == pytest.approx(stored, rel=0.05)
