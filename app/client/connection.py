@@ -12,7 +12,8 @@ from pathlib import Path
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.access.json_requests import default_ssl_context, tls_hint
+from tondo.app.access.json_requests import tls_hint
+from tondo.app.access.kept_connections import shared_client
 from tondo.app.access.private_urls import is_loopback_url
 from tondo.app.access.roles import PROJECT_HEADER
 from tondo.app.errors import BadInput, NotFound, Unavailable
@@ -172,7 +173,9 @@ class Connection:
             )
             headers["Content-Type"] = "application/json"
         try:
-            with httpx.stream(
+            # A proxy must never see the key of a loopback request.
+            client = shared_client(uses_proxies=not is_loopback_url(self.url))
+            with client.stream(
                 method,
                 f"{self.url}/api/v1{path}",
                 params=query,
@@ -180,8 +183,6 @@ class Connection:
                 timeout=httpx.Timeout(
                     _REQUEST_TIMEOUT_S, read=self.timeout_s or _REQUEST_TIMEOUT_S
                 ),
-                trust_env=not is_loopback_url(self.url),  # never proxy a loopback request's key
-                verify=default_ssl_context(),
                 content=content,
             ) as response:
                 if response.status_code >= 400:

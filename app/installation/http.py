@@ -43,6 +43,16 @@ def open_client(platform: Installation) -> Iterator[httpx.Client]:
     """
     import httpx
 
+    url, headers = _locate_service(platform)
+    # Requests for a tier with dedicated replicas are redirected to another path.
+    with httpx.Client(
+        base_url=url, timeout=_TIMEOUT_S, headers=headers, follow_redirects=True, trust_env=False
+    ) as client:
+        yield client
+
+
+def _locate_service(platform: Installation) -> tuple[str, dict[str, str]]:
+    """Returns the running platform's URL, and the header with the operator key."""
     cluster = platform.cluster()
     if cluster is None:
         raise Unavailable(
@@ -51,15 +61,7 @@ def open_client(platform: Installation) -> Iterator[httpx.Client]:
     headers = {}
     with suppress(OSError):
         headers["Authorization"] = f"Bearer {platform.home.operator_key.read_text().strip()}"
-    # Requests for a tier with dedicated replicas are redirected to another path.
-    with httpx.Client(
-        base_url=cluster.http,
-        timeout=_TIMEOUT_S,
-        headers=headers,
-        follow_redirects=True,
-        trust_env=False,
-    ) as client:
-        yield client
+    return cluster.http, headers
 
 
 def post_to_service(platform: Installation, path: str, body: Any) -> Any:
@@ -69,16 +71,20 @@ def post_to_service(platform: Installation, path: str, body: Any) -> Any:
     """
     import httpx
 
+    from tondo.app.access.kept_connections import shared_client
     from tondo.app.installation.current_user import reader_header
 
-    payload = json.dumps(body).encode()  # httpx would refuse NaN
-    with open_client(platform) as client:
-        try:
-            response = client.post(path, content=payload, headers=_JSON_HEADERS | reader_header())
-        except httpx.HTTPError as error:
-            raise Unavailable(
-                f"{client.base_url} is not responding: {error}", "Run: tondo status"
-            ) from error
+    url, headers = _locate_service(platform)
+    try:
+        response = shared_client(uses_proxies=False).post(
+            url + path,
+            content=json.dumps(body).encode(),  # httpx would refuse NaN
+            headers=headers | _JSON_HEADERS | reader_header(),
+            timeout=_TIMEOUT_S,
+            follow_redirects=True,
+        )
+    except httpx.HTTPError as error:
+        raise Unavailable(f"{url} is not responding: {error}", "Run: tondo status") from error
     if response.status_code >= 400:
         raise error_from_response(response)
     return response.json()
