@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from copy import copy
 from dataclasses import replace
-from functools import cached_property, lru_cache
+from functools import cached_property
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.chains import prediction_log_projects
@@ -85,12 +85,7 @@ class DataRights:
         """
         if identity.may(Role.VIEWER, ALL_PROJECTS):
             return cls(identity, ())
-        # Nearly every request of a member comes here, and the catalog rarely changes in between.
-        cache = _cache_slot(catalog.revision())
-        if not cache:
-            former = [each for kind in _FORMER_KINDS for each in catalog.replaced(kind)]
-            cache.append(cls(identity, catalog.resources(*READ_KINDS), former))
-        rights = copy(cache[0])
+        rights = copy(catalog.reuse(READ_KINDS, _index_resources))
         rights._identity, rights._tables, rights._outside = identity, tables, outside
         return rights
 
@@ -249,10 +244,9 @@ def readable_subjects(resources: Collection[Resource]) -> dict[str, str]:
     return projects
 
 
-@lru_cache(maxsize=2)
-def _cache_slot(revision: str) -> list[DataRights]:
-    """Returns a list that holds the indexed resources of a catalog's revision, once loaded."""
-    return []
+def _index_resources(catalog: Catalog) -> DataRights:
+    former = [each for kind in _FORMER_KINDS for each in catalog.replaced(kind)]
+    return DataRights(Identity("", {}), catalog.resources(*READ_KINDS), former)
 
 
 def _index_by_table(

@@ -47,8 +47,14 @@ _PLATFORM_METADATA = frozenset(
 """Read-only metadata fields set by the platform."""
 
 
+class _ParsedOnce:
+    """Room for a resource's parsed definition, which is no field to compare, copy or store."""
+
+    __slots__ = ("_parsed",)
+
+
 @dataclass(frozen=True, slots=True)
-class Resource:
+class Resource(_ParsedOnce):
     """A resource's desired state: its kind, name, spec and metadata.
 
     For feature definitions, ``spec`` is ``{"definition": data}``. ``origin`` is the path of the
@@ -72,8 +78,11 @@ class Resource:
     @property
     def definition(self) -> Definition | None:
         """The parsed feature definition, or None for other resource kinds."""
-        data = self.spec.get("definition") if self.kind in DEFINITIONS else None
-        return None if data is None else _parse_definition(_DefinitionData(repr(data), data))
+        parsed: Definition | None = getattr(self, "_parsed", None)
+        if parsed is None and self.kind in DEFINITIONS and (data := self.spec.get("definition")):
+            parsed = _parse_definition(_DefinitionData(repr(data), data))
+            object.__setattr__(self, "_parsed", parsed)
+        return parsed
 
     @property
     def fingerprint(self) -> str:

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from tondo.app.catalog.resources import Resource, StoredResource
 from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
+from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound, TondoError
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
@@ -58,20 +59,24 @@ def uses_as_fallback(other: Resource, resource: Resource) -> bool:
     return bool(fallback) and fallback == DeploymentSpec.model_validate(resource.spec).served_name
 
 
-def deployment_of(
-    model: str, deployments: Iterable[StoredResource]
-) -> tuple[StoredResource, DeploymentSpec]:
+def deployment_of(model: str, catalog: Catalog) -> tuple[StoredResource, DeploymentSpec]:
     """Returns the deployment that serves a model, or raises NotFound with similar names."""
-    deployments_by_name = {deployment.resource.name: deployment for deployment in deployments}
-    deployments_by_model = deployed_models(
-        deployment.resource for deployment in deployments_by_name.values()
-    )
-    if model not in deployments_by_model:
+    stored = catalog.get("Deployment", deployment_name(model, catalog))
+    return stored, DeploymentSpec.model_validate(stored.resource.spec)
+
+
+def deployment_name(model: str, catalog: Catalog) -> str:
+    """Like ``deployment_of``, but returns only the name."""
+    deployments = catalog.reuse(["Deployment"], _index_deployments)
+    if model not in deployments:
         raise NotFound(
-            f"no deployment serves {model!r}", did_you_mean(model, deployments_by_model, "models")
+            f"no deployment serves {model!r}", did_you_mean(model, deployments, "models")
         )
-    resource, spec = deployments_by_model[model]
-    return deployments_by_name[resource.name], spec
+    return deployments[model].name
+
+
+def _index_deployments(catalog: Catalog) -> dict[str, Resource]:
+    return served_models(catalog.resources("Deployment"))
 
 
 def deployed_models(resources: Iterable[Resource]) -> dict[str, tuple[Resource, DeploymentSpec]]:

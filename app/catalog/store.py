@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -27,7 +27,9 @@ from tondo.app.catalog.event_chain import (
     upgrade,
     verify,
 )
+from tondo.app.catalog.kinds import KINDS
 from tondo.app.catalog.resources import Resource, Status, StoredResource, is_same_except_origin
+from tondo.app.catalog.reuse import reuse
 from tondo.app.catalog.schema import SCHEMA, STATUS_PHASE_SQL
 from tondo.app.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.system.clock import Clock
@@ -90,8 +92,8 @@ class Catalog:
         self._clock = clock
         self._mutex = threading.RLock()
         self._row_cache: dict[tuple[str, str], tuple[Any, StoredResource]] = {}
-        self._resource_cache: dict[tuple[str, ...], tuple[str, tuple[Resource, ...]]] = {}
         database = resolve_database(path)
+        self._location = str(database)
         try:
             if read_only:
                 self._db = database.reader(SCHEMA)
@@ -151,14 +153,17 @@ class Catalog:
         return self._select(clauses, kind, limit, offset)
 
     def resources(self, *kinds: str) -> tuple[Resource, ...]:
-        """Returns resources of the given kinds without statuses, cached until the next change."""
+        """Returns the resources of these kinds (default: all) without their statuses."""
+        return self.reuse(ordered := sorted({*kinds} or KINDS), _list_resources, *ordered)
+
+    def reuse[T](self, kinds: Sequence[str], compute: Callable[..., T], *arguments: Hashable) -> T:
+        """Returns ``compute(self, *arguments)``, kept until a resource of ``kinds`` changes.
+
+        All of a process's catalogs share it. It must read no status, and never be changed.
+        """
+        key = (self._location, compute, *arguments)
         with self._lock():
-            revision = self.revision()
-            cache_entry = self._resource_cache.get(kinds)
-            if cache_entry is None or cache_entry[0] != revision:
-                resources = tuple(stored.resource for stored in self.list(*kinds))
-                cache_entry = self._resource_cache[kinds] = revision, resources
-            return cache_entry[1]
+            return reuse(self._db, key, kinds, lambda: compute(self, *arguments))
 
     def creation_times(self, *kinds: str) -> dict[str, int]:
         """Maps the address of each resource of the given kinds to its creation time (UTC µs)."""
@@ -323,6 +328,9 @@ class Catalog:
 
     def replaced(self, kind: str) -> tuple[Resource, ...]:
         """Returns the deleted and superseded generations of a kind's resources, oldest first."""
+        return self.reuse([kind], Catalog._read_replaced, kind)
+
+    def _read_replaced(self, kind: str) -> tuple[Resource, ...]:
         query = "SELECT data FROM events WHERE kind = $1 AND action != 'create' ORDER BY position"
         with self._lock():
             events = [orjson.loads(data) for (data,) in self._db.execute(query, (kind,))]
@@ -447,6 +455,13 @@ def copy_catalog(source: Database, target: Database, clock: Clock) -> None:
     lock_holder = "a catalog copy operation"
     with Catalog(source, clock, who=lock_holder), closing(source.reader(SCHEMA)) as source_db:
         target.open_writer(SCHEMA, lock_holder, copy_tables).close()
+
+
+def _list_resources(catalog: Catalog, *kinds: str) -> tuple[Resource, ...]:
+    if len(kinds) == 1:
+        return tuple(stored.resource for stored in catalog.list(*kinds))
+    # By kind, so that all selections share the resources, and a change reads only its own kind.
+    return tuple(resource for kind in kinds for resource in catalog.resources(kind))
 
 
 def _next_version(previous: StoredResource | None, resource: Resource, now: int) -> StoredResource:

@@ -102,13 +102,10 @@ def _resource_lookup(kind: str, argument: str) -> ProjectLookup:
 def _find_resource_project(platform: MetadataStores, kind: str, name: str) -> str:
     """Returns a resource's project. Also finds deleted resources, which can be restored."""
     with platform.catalog() as catalog:
-        stored_resource, events = catalog.find(kind, name), catalog.events(kind, name)
-        previous_resource = events[-1].was if events else None
-        resource = (
-            previous_resource
-            if stored_resource is None and previous_resource is not None
-            else catalog.get(kind, name).resource
-        )
+        stored_resource = catalog.find(kind, name)
+        events = () if stored_resource else catalog.events(kind, name)
+        deleted_resource = events[-1].was if events else None
+        resource = deleted_resource or (stored_resource or catalog.get(kind, name)).resource
     return _find_project(platform, resource)
 
 

@@ -65,9 +65,11 @@ class Library:
     def add(self, *definitions: Definition) -> None:
         """Adds definitions, ignoring identical duplicates."""
         for definition in definitions:
-            self.add(*_dependencies(definition))
-            self._check_view_name_clash(definition)
             kind, name = kind_of(definition), definition.name
+            if self._definitions.get((kind, name)) is definition:
+                continue
+            self.add(*dependencies(definition))
+            self._check_view_name_clash(definition)
             existing_definition = self._definitions.setdefault((kind, name), definition)
             if existing_definition is not definition and not _is_equivalent(
                 existing_definition, definition
@@ -93,10 +95,13 @@ class Library:
         of it. While a schema is unknown, only names are checked. ``within`` returns the context in
         which a definition is checked, for example to add its location to errors.
         """
+        sources_by_table: dict[str, list[Source]] = {}
+        for source in self.sources():
+            sources_by_table.setdefault(source.table, []).append(source)
         for source in self.sources():
             if source.derived is not None or source.is_hybrid:
                 with within(source):
-                    self._check_table_is_not_shared(source)
+                    _check_table_is_not_shared(source, sources_by_table[source.table])
         checked_roles: set[str] = set()
         for service in self.services():
             with within(service):
@@ -107,15 +112,6 @@ class Library:
                     self._validate_service(
                         f"request view {view.name!r}", FeatureService(view.name, [view])
                     )
-
-    def _check_table_is_not_shared(self, source: Source) -> None:
-        kind = "hybrid" if source.is_hybrid else "derived"
-        for other in self.sources():
-            if other.table == source.table and other.name != source.name:
-                raise DefinitionError(
-                    f"{kind} source {source.name!r} shares {source.table} with {other.name!r}",
-                    f"Give the {kind} source a table of its own.",
-                )
 
     def _validate_service(self, context: str, service: FeatureService) -> set[str]:
         """Validates a service and returns the role names of its views."""
@@ -133,7 +129,7 @@ class Library:
         Raises DefinitionError if a view is incompatible with its table's schema.
         """
         library = Library()
-        library.add(*(_with_schema(definition, schemas) for definition in self.definitions()))
+        library.add(*(with_schema(definition, schemas) for definition in self.definitions()))
         library.remember(*self._previous_views)
         return library
 
@@ -171,10 +167,14 @@ class Library:
         }
         return [view for version, view in previous_views.items() if version not in current_versions]
 
+    def _find(self, name: str, *kinds: type) -> Definition | None:
+        found = (self._definitions.get((kind, name)) for kind in kinds)
+        return next((each for each in found if each is not None), None)
+
     def _get[Kind: (Entity, Source, FeatureView, RequestView, FeatureService)](
         self, kind: type[Kind], name: str
     ) -> Kind:
-        definition = self._definitions.get((kind, name))
+        definition = self._find(name, kind)
         if isinstance(definition, kind):
             return definition
         names, (singular, plural) = [each.name for each in self._all(kind)], _KIND_LABELS[kind]
@@ -203,7 +203,7 @@ class Library:
 
     def service(self, name: str) -> FeatureService:
         """Returns the named feature service, or raises NotFound."""
-        if (FeatureService, name) not in self._definitions and self._is_view_name(name):
+        if self._find(name, FeatureService) is None and self._is_view_name(name):
             raise NotFound(
                 f"{name!r} is a view, not a feature service",
                 f"Use {name}:* to select all its features.",
@@ -211,14 +211,13 @@ class Library:
         return self._get(FeatureService, name)
 
     def _is_view_name(self, name: str) -> bool:
-        return any((kind, name) in self._definitions for kind in (FeatureView, RequestView))
+        return self._find(name, FeatureView, RequestView) is not None
 
     def any_view(self, name: str) -> FeatureView | RequestView:
         """Returns the named feature view or request view, or raises NotFound."""
-        for kind in (FeatureView, RequestView):
-            view = self._definitions.get((kind, name))
-            if isinstance(view, (FeatureView, RequestView)):
-                return view
+        view = self._find(name, FeatureView, RequestView)
+        if isinstance(view, (FeatureView, RequestView)):
+            return view
         for previous_view in self._previous_views if "/" in name else ():
             if previous_view.name == name:
                 return previous_view
@@ -267,7 +266,8 @@ class Library:
         return list(self._definitions.values())
 
 
-def _dependencies(definition: Definition) -> list[Definition]:
+def dependencies(definition: Definition) -> list[Definition]:
+    """Returns the definitions that one contains directly."""
     if isinstance(definition, Source):
         return [*definition.inputs.values(), *(join.view for join in joined_views(definition))]
     if isinstance(definition, FeatureView):
@@ -278,29 +278,39 @@ def _dependencies(definition: Definition) -> list[Definition]:
     return []
 
 
+def _check_table_is_not_shared(source: Source, users: Iterable[Source]) -> None:
+    kind = "hybrid" if source.is_hybrid else "derived"
+    for other in users:
+        if other.name != source.name:
+            raise DefinitionError(
+                f"{kind} source {source.name!r} shares {source.table} with {other.name!r}",
+                f"Give the {kind} source a table of its own.",
+            )
+
+
 def _is_equivalent(a: Definition, b: Definition) -> bool:
     a_data, b_data = to_data(a), to_data(b)
     return bool(a_data == b_data or strip_metadata(a_data) == strip_metadata(b_data))
 
 
-def _with_schema(definition: Any, schemas: Mapping[str, Mapping[str, DType]]) -> Any:
+def with_schema(definition: Any, schemas: Mapping[str, Mapping[str, DType]]) -> Any:
     """Recursively fills in missing source schemas in a definition or service member."""
     if isinstance(definition, Source):
-        definition = map_inputs(definition, lambda each: _with_schema(each, schemas))
+        definition = map_inputs(definition, lambda each: with_schema(each, schemas))
         if definition.joins:
             definition = replace(
-                definition, joins=[_with_schema(join, schemas) for join in definition.joins]
+                definition, joins=[with_schema(join, schemas) for join in definition.joins]
             )
         needs_schema = definition.schema is None and definition.name in schemas
         return definition.with_schema(schemas[definition.name]) if needs_schema else definition
     if isinstance(definition, FeatureView):
-        source = _with_schema(definition.source, schemas)
+        source = with_schema(definition.source, schemas)
         return definition if source is definition.source else replace(definition, source=source)
     if isinstance(definition, ViewRole):
-        return replace(definition, view=_with_schema(definition.view, schemas))
+        return replace(definition, view=with_schema(definition.view, schemas))
     if isinstance(definition, FeatureService):
         return replace(
-            definition, views=[_with_schema(member, schemas) for member in definition.views]
+            definition, views=[with_schema(member, schemas) for member in definition.views]
         )
     return definition
 

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from tondo.app.catalog.definitions import build_library
+from tondo.app.catalog.applied_library import AppliedLibrary
 from tondo.app.catalog.kept_views import frozen_reason, superseded_views, was_applied
-from tondo.app.catalog.resources import DEFINITIONS
 from tondo.app.catalog.view_versions import (
     ActiveDefinitions,
     versions_in_use,
@@ -23,9 +22,7 @@ class MetadataAndLake(MetadataStores, OfflineStores):
     def library(self) -> Library:
         """Returns all applied definitions, filling in missing source schemas from the lake."""
         with self.catalog() as catalog:
-            resources = [stored.resource for stored in catalog.list(*DEFINITIONS)]
-            library = build_library(resources, catalog.replaced("FeatureView"))
-        return self.with_table_schemas(library)
+            return AppliedLibrary(catalog, self.table_schemas)
 
     def active_definitions(self) -> ActiveDefinitions:
         """Returns the current definitions, plus the consumers of superseded view versions."""

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from copy import copy
 from typing import TYPE_CHECKING
 
 from tondo.app.access.keys import KeyFile
+from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.definitions import extract_views
 from tondo.app.catalog.names import Names, project_qualified_views
 from tondo.app.catalog.namespaces import MODEL, VIEW, kinds_of
@@ -103,9 +105,10 @@ class MetadataStores(Installation):
 
     def names(self, *namespaces: str) -> Names:
         """Returns a resolver for project-relative names in the given namespaces."""
-        kinds = dict.fromkeys(kind for namespace in namespaces for kind in kinds_of(namespace))
+        kinds = ("Project", *(kind for namespace in namespaces for kind in kinds_of(namespace)))
+        roles = self.identity and tuple(self.identity.roles.items())
         with self.catalog() as catalog:
-            return Names(catalog.resources(*kinds, "Project"), self.identity)
+            return copy(catalog.reuse(kinds, _index_names, kinds, roles))  # it may allocate names
 
     def resolve_name(self, namespace: str, name: str) -> str:
         """Resolves a user-supplied resource name to its stored name."""
@@ -135,3 +138,9 @@ class MetadataStores(Installation):
             return extract_views(
                 [*catalog.replaced("FeatureView"), *current_views]
             ) + project_qualified_views(current_views)
+
+
+def _index_names(
+    catalog: Catalog, kinds: tuple[str, ...], roles: tuple[tuple[str, Role], ...] | None
+) -> Names:
+    return Names(catalog.resources(*kinds), None if roles is None else Identity("", dict(roles)))

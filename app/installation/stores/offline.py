@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from tondo.app.installation.stores.installation import Installation
@@ -12,6 +12,7 @@ from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.tables.lake_location import LakeLocation
 from tondo.features.system.keyring import Keyring
+from tondo.features.values.dtypes import DType
 
 if TYPE_CHECKING:
     from tondo.features.offline.iceberg import IcebergLake
@@ -87,20 +88,24 @@ class OfflineStores(Installation):
 
     def with_table_schemas(self, library: Library) -> Library:
         """Returns the library with missing source schemas filled in from existing tables."""
-        if all(source.schema is not None for source in library.sources()):
-            return library
+        untyped_sources = [source for source in library.sources() if source.schema is None]
+        return (
+            library.with_schemas(self.table_schemas(untyped_sources))
+            if untyped_sources
+            else library
+        )
+
+    def table_schemas(self, sources: Sequence[Source]) -> dict[str, Mapping[str, DType]]:
+        """Returns the columns of those sources without a schema whose table has them."""
         from tondo.features.offline.tables.lake_events import with_table_schema
 
         lake = self.lake()
         tables = set(lake.tables())
-        untyped_sources = [s for s in library.sources() if s.schema is None and s.table in tables]
-        return library.with_schemas(
-            {
-                s.name: with_table_schema(s, lake).columns
-                for s in untyped_sources
-                if self.has_current_rows(s)
-            }
-        )
+        return {
+            source.name: with_table_schema(source, lake).columns
+            for source in sources
+            if source.table in tables and self.has_current_rows(source)
+        }
 
     def has_current_rows(self, source: Source) -> bool:
         """False if a derived source's table is from other code, whose columns may differ."""

@@ -8,9 +8,9 @@ from urllib.parse import quote
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.hints import adapt_hint_to_role
-from tondo.app.access.roles import Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.chains import chains_by_model_name
-from tondo.app.catalog.served_models import deployment_of
+from tondo.app.catalog.served_models import deployment_name, deployment_of
 from tondo.app.catalog.specs import AdapterSpec, DeploymentSpec
 from tondo.app.data.features import stale_service_warnings
 from tondo.app.errors import BadInput
@@ -160,13 +160,14 @@ def predict(
 ) -> PredictionResponse:
     """Sends a request in the prediction service's JSON format to a served model."""
     name = scope_to_caller(platform, who).resolve_model(model)
-    with platform.catalog() as catalog:
-        chain = chains_by_model_name(entry.resource for entry in catalog.list("Chain")).get(name)
-    if chain is None:
-        _deployment_spec(platform, who, model)
-    else:
-        with mask_not_found(who, "Model", model):
-            require_visible(who, platform, {"kind": "Chain", "name": chain.name})
+    with mask_not_found(who, "Model", model):
+        with platform.catalog() as catalog:
+            if chain := chains_by_model_name(catalog.resources("Chain")).get(name):
+                subject = {"kind": "Chain", "name": chain.name}
+            else:
+                subject = {"deployment": deployment_name(name, catalog)}
+        if not who.may(Role.VIEWER, ALL_PROJECTS):
+            require_visible(who, platform, subject)
     if explain:
         DataAccess(platform, who).require_served(name)
     path = f"/v1/models/{quote(name)}/predict{'?explain=1' if explain else ''}"
@@ -178,7 +179,7 @@ def _deployment_spec(platform: Platform, caller: Identity, model: str) -> Deploy
     """Returns the spec of a model's deployment. Raises NotFound if the caller has no access."""
     name = scope_to_caller(platform, caller).resolve_model(model)
     with mask_not_found(caller, "Model", model), platform.catalog() as catalog:
-        deployment, spec = deployment_of(name, catalog.list("Deployment"))
+        deployment, spec = deployment_of(name, catalog)
         require_visible(caller, platform, {"deployment": deployment.resource.name})
     return spec
 

@@ -64,7 +64,7 @@ def decide_experiment(
     """Ends an experiment and deploys the chosen arm's version."""
     with platform.catalog() as catalog:
         spec = ExperimentSpec.model_validate(catalog.get("Experiment", experiment).resource.spec)
-        deployment, deployment_spec = deployment_of(spec.model, catalog.list("Deployment"))
+        deployment, deployment_spec = deployment_of(spec.model, catalog)
     require_role(who, Role.OWNER, deployment.resource.project)
     check_alias_owner(platform, who, deployment_spec)
     return decide(platform, experiment, request.arm, request.reason, force=request.force)

@@ -48,9 +48,8 @@ def find_batch_model(platform: MetadataStores, reference: str) -> BatchVersion:
         chain = chains_by_model_name(catalog.resources("Chain")).get(reference)
         if chain is None:
             return find_version_to_use(catalog, gallery, reference)
-        deployments = catalog.list("Deployment")
         parts = {
-            part["name"]: served_version(gallery, deployment_of(part["model"], deployments)[0])
+            part["name"]: served_version(gallery, deployment_of(part["model"], catalog)[0])
             for part in chain.spec["parts"]
         }
     return ChainVersions(reference, Chain.from_data(chain.spec), parts)

@@ -61,7 +61,7 @@ def decide(
     with platform.catalog() as catalog:
         experiment = catalog.get("Experiment", name)
         spec, position = ExperimentSpec.model_validate(experiment.resource.spec), catalog.position()
-        deployment, deployment_spec = deployment_of(spec.model, catalog.list("Deployment"))
+        deployment, deployment_spec = deployment_of(spec.model, catalog)
     arm_names, state = (
         [arm_spec.name for arm_spec in spec.arms],
         current_experiment_state(experiment),

@@ -122,7 +122,7 @@ def load_study(platform: MetadataAndLake, name: str, until: int | None) -> Exper
             ExperimentSpec.model_validate(experiment.resource.spec),
             current_experiment_state(experiment),
         )
-        deployment = deployment_of(spec.model, catalog.list("Deployment"))[1]
+        deployment = deployment_of(spec.model, catalog)[1]
         service = catalog.get("ModelFamily", deployment.family).resource.spec["service"]
     if not state.began:
         raise _no_predictions_error(name)

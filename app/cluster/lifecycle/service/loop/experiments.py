@@ -173,7 +173,7 @@ class ExperimentReconciler:
 
     def _find_deployment(self, model: str) -> _ActiveDeployment:
         """Returns a model's deployment. Raises Conflict if it is not serving a version yet."""
-        stored_resource, spec = deployment_of(model, self.catalog.list("Deployment"))
+        stored_resource, spec = deployment_of(model, self.catalog)
         progress = progress_from_status(stored_resource.status)
         if progress.serving is None:
             message = f"{stored_resource.resource.address} is not serving a version yet"

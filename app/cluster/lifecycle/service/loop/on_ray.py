@@ -191,7 +191,7 @@ def build_plane(home: str) -> ControlPlane:
         fetched=bool(platform.settings.storage.url),
         clock=platform.clock,
         state_file=platform.home.serving_state,
-        fill_schemas=platform.with_table_schemas,
+        read_schemas=platform.table_schemas,
         sizes=platform.table_sizes,
         staging_timeout_us=int(settings.staging_timeout_s * SECOND),
         chores=chores,

@@ -7,13 +7,14 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
+from operator import is_not
 from pathlib import Path
 from typing import Any
 
+from tondo.app.catalog.applied_library import AppliedLibrary, SchemaReader
 from tondo.app.catalog.chains import chain_policies
 from tondo.app.catalog.clearance import Gatekeeper
 from tondo.app.catalog.data_rights import READ_KINDS, readable_subjects
-from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.deployment_status import (
     PENDING,
     VALIDATING,
@@ -91,7 +92,6 @@ ConsistencyGate = Callable[[str, int], ValidationVerdict]
 """The consistency gate. Takes a feature service and the maximum age of its last check in µs."""
 BudgetCheck = Callable[[str, float], bool]
 """Checks whether a model's error budget is exhausted, given its availability SLO."""
-SchemaResolver = Callable[[Library], Library]
 
 
 @dataclass
@@ -116,7 +116,7 @@ class ControlPlane:
     fetched: bool = False
     clock: Clock
     state_file: Path
-    fill_schemas: SchemaResolver = lambda library: library
+    read_schemas: SchemaReader = lambda sources: {}
     sizes: Callable[[], Mapping[str, TableSize]] = dict
     staging_timeout_us: int = 60_000_000
     chores: ChoreRunner = dict
@@ -140,12 +140,11 @@ class ControlPlane:
         self._load_tracker = LoadTracker()
         self._idle_tracker = IdleTracker()
         self._gpu_models: set[str] = set()
-        self._subjects_by_revision: dict[str, Mapping[str, str]] = {}
         self._has_seen_replicas = False
         self._experiments = ExperimentReconciler(
             self.catalog, self.gallery, self.world, self._validate_version, self.clock
         )
-        self._definitions_cache: tuple[object, Library, ServicePlans] | None = None
+        self._resolved: tuple[Sequence[object], ServicePlans] = (), ()
 
     def ask(self, command: str, arguments: Mapping[str, Any]) -> Any:
         """Runs a control service command and returns its result."""
@@ -312,20 +311,14 @@ class ControlPlane:
         return VersionCandidate(version.version, version.package(deployment.part))
 
     def _definitions(self) -> tuple[Library, ServicePlans]:
-        """Returns the feature library and service plans, cached until the catalog changes."""
-        stored_definitions = self.catalog.list(*DEFINITIONS)
-        key = tuple((s.resource.address, s.version) for s in stored_definitions)
-        is_cached = self._definitions_cache is not None and self._definitions_cache[0] == key
-        if not is_cached or self._definitions_cache is None:
-            replaced_views = self.catalog.replaced("FeatureView")
-            library = self.fill_schemas(
-                build_library((s.resource for s in stored_definitions), replaced_views)
-            )
-            plans = tuple(_resolve_plans(library))
-            lacks_schema = any(source.schema is None for source in library.sources())
-            # A missing table may be created at any time, and then its services can be planned.
-            self._definitions_cache = (None if lacks_schema else key, library, plans)
-        return self._definitions_cache[1], (*self._definitions_cache[2], *self._adapter_services())
+        """Returns the feature library and service plans, resolved again only after a change."""
+        library = AppliedLibrary(self.catalog, self.read_schemas)
+        # A table that gives a source its columns changes the definitions, but not the resources.
+        inputs = [self.catalog.resources(*DEFINITIONS), *library.definitions()]
+        known_inputs, plans = self._resolved
+        if len(inputs) != len(known_inputs) or any(map(is_not, inputs, known_inputs)):
+            self._resolved = inputs, (plans := tuple(_resolve_plans(library)))
+        return library, (*plans, *self._adapter_services())
 
     def _execute(self, action: ReconcileAction) -> None:
         if isinstance(action, Remember):
@@ -461,10 +454,7 @@ class ControlPlane:
         return estimated_bytes(self.artifacts.size(root_digest))
 
     def _projects(self) -> Mapping[str, str]:
-        if (revision := self.catalog.revision()) not in self._subjects_by_revision:
-            subjects = readable_subjects(self.catalog.resources(*READ_KINDS))
-            self._subjects_by_revision = {revision: subjects}
-        projects = dict(self._subjects_by_revision[revision])
+        projects = dict(self.catalog.reuse(READ_KINDS, _read_subjects))
         for subject in (f"features/{plan['name']}" for plan in self._adapter_services()):
             if owner := projects.get(subject.partition("@")[0]):
                 projects[subject] = owner
@@ -561,6 +551,10 @@ def desired_actors(
         *(f"{PREDICTION_WRITER_NAME}:{node}" for node in remote_nodes),
     ]
     return frozenset([*log_writers, *names, *cache_actor_names(cache_count)])
+
+
+def _read_subjects(catalog: Catalog) -> Mapping[str, str]:
+    return readable_subjects(catalog.resources(*READ_KINDS))
 
 
 def _resolve_plans(library: Library) -> list[dict[str, Any]]:

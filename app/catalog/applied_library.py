@@ -1,0 +1,101 @@
+"""The library of applied definitions, which parses only those that are asked for."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cached_property
+from typing import Any
+
+from tondo.app.catalog.definitions import extract_definitions, extract_views
+from tondo.app.catalog.resources import DEFINITIONS, Resource
+from tondo.app.catalog.store import Catalog
+from tondo.features.definitions.library import Library, dependencies, with_schema
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import Definition, FeatureView, kind_of
+from tondo.features.values.dtypes import DType
+
+Schemas = Mapping[str, Mapping[str, DType]]
+SchemaReader = Callable[[list[Source]], Schemas]
+"""Returns the columns of those sources without a schema that have a table."""
+_Definitions = dict[tuple[type, str], Definition]
+
+
+class _Applied:
+    """The definitions of one revision. They were checked against each other when applied."""
+
+    def __init__(self, catalog: Catalog) -> None:
+        resources = catalog.resources(*DEFINITIONS)
+        self.resources = {(DEFINITIONS[each.kind], each.name): each for each in resources}
+        self.replaced: Iterable[Resource] = catalog.replaced("FeatureView")
+        self._typed: tuple[Schemas, _Definitions] = {}, {}
+
+    @cached_property
+    def definitions(self) -> _Definitions:
+        definitions: _Definitions = {}
+
+        def add(definition: Definition) -> None:
+            if (key := (kind_of(definition), definition.name)) not in definitions:
+                for dependency in dependencies(definition):
+                    add(dependency)
+                definitions[key] = definition
+
+        for definition in extract_definitions(self.resources.values()):
+            add(definition)
+        return definitions
+
+    def with_schemas(self, schemas: Schemas) -> _Definitions:
+        if not schemas:
+            return self.definitions
+        known_schemas, typed = self._typed
+        if repr(schemas) != repr(known_schemas):  # the order of columns counts
+            typed = {key: with_schema(each, schemas) for key, each in self.definitions.items()}
+            self._typed = schemas, typed
+        return typed
+
+
+class AppliedLibrary(Library):
+    """A catalog's definitions at one moment. A lookup by name costs the same in any catalog."""
+
+    def __init__(self, catalog: Catalog, read_schemas: SchemaReader) -> None:
+        self._applied = catalog.reuse([*DEFINITIONS], _Applied)
+        self._read_schemas = read_schemas
+        self._schemas: dict[str, Mapping[str, DType] | None] = {}
+        self._found: _Definitions = {}
+
+    @cached_property
+    def _definitions(self) -> _Definitions:  # type: ignore[override]
+        schemas = self._schemas_of(self._applied.definitions.values())
+        return self._applied.with_schemas(schemas) | self._found
+
+    @cached_property
+    def _previous_views(self) -> list[FeatureView]:  # type: ignore[override]
+        return extract_views(self._applied.replaced)
+
+    def _find(self, name: str, *kinds: type) -> Definition | None:
+        for key in () if "_definitions" in vars(self) else ((kind, name) for kind in kinds):
+            if key in self._found:
+                return self._found[key]
+            if (resource := self._applied.resources.get(key)) and (found := resource.definition):
+                schemas = self._schemas_of(_with_nested(found))
+                return self._found.setdefault(
+                    key, with_schema(found, schemas) if schemas else found
+                )
+        return super()._find(name, *kinds)  # it may exist only inside another definition
+
+    def _schemas_of(self, definitions: Iterable[Definition]) -> Schemas:
+        """Reads each table's columns once, so that all definitions agree on them."""
+        untyped = {d.name: d for d in definitions if isinstance(d, Source) and d.schema is None}
+        if unread := [source for name, source in untyped.items() if name not in self._schemas]:
+            schemas = self._read_schemas(unread)
+            self._schemas |= {source.name: schemas.get(source.name) for source in unread}
+        return {name: schema for name in untyped if (schema := self._schemas[name]) is not None}
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        state = {"_definitions": self._definitions, "_previous_views": self._previous_views}
+        return Library, (), state
+
+
+def _with_nested(definition: Definition) -> Iterator[Definition]:
+    yield definition
+    for dependency in dependencies(definition):
+        yield from _with_nested(dependency)
