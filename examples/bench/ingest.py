@@ -31,8 +31,8 @@ from tondo.features import Source
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import RowValidator, ingest
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.reading.batching import BATCH_ROWS
 from tondo.features.reading.files import list_data_files
-from tondo.features.reading.piece import BATCH_ROWS
 from tondo.features.reading.table import TypedRows
 from tondo.features.system.clock import SystemClock
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -68,6 +68,7 @@ from tondo.features.offline.loading.uniqueness import (
 )
 from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.offline.tables.maintenance import MaintainedLake
+from tondo.features.reading.batching import fill_batches
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.files import file_digest, list_data_files
 from tondo.features.reading.format import Format
@@ -485,10 +486,35 @@ class RowValidator:
         """Yields a file's rows for ``accept``, with the undeclared columns that hold keys."""
         return file.tables(groups, self.erased.undeclared_keys)
 
+    def read_together(self, files: Iterable[TypedRows]) -> Iterator[tuple[pa.Table, pa.Array]]:
+        """Like ``read``, but joins small files. Also yields the name of each row's file."""
+        names = deque[str]()
+
+        def read_pieces() -> Iterator[pa.Table]:
+            for file in files:
+                for rows in self.read(file):
+                    names.append(file.file.name)
+                    yield rows
+
+        for pieces in fill_batches(read_pieces()):
+            indices = np.arange(len(pieces), dtype=np.int32).repeat([*map(len, pieces)])
+            origins = pa.DictionaryArray.from_arrays(indices, [names.popleft() for _ in pieces])
+            pieces[:] = [pa.concat_tables(pieces).combine_chunks()]
+            yield pieces.pop(), origins
+
     def accept(
-        self, rows: pa.Table, file: str, stored_rows: DuplicateChecker | None = None
+        self, rows: pa.Table, file: str | pa.Array, stored_rows: DuplicateChecker | None = None
     ) -> pa.Table:
-        """Returns the valid new rows, and collects invalid rows as dead letters."""
+        """Returns the valid new rows, and collects invalid rows as dead letters.
+
+        ``file`` is the name of the rows' file, or of each row's.
+        """
+        if isinstance(file, str):
+            file = pa.DictionaryArray.from_arrays(np.zeros(rows.num_rows, np.int32), [file])
+        rows = self._accept(rows.append_column(FILE_COLUMN, file), stored_rows)
+        return rows.drop_columns(FILE_COLUMN)
+
+    def _accept(self, rows: pa.Table, stored_rows: DuplicateChecker | None) -> pa.Table:
         if (
             self.source.available_at == APPENDED_AT_COLUMN
         ):  # files have no append time: use the event time
@@ -528,7 +554,7 @@ class RowValidator:
             *violations.items(),
         ):
             if mask.any():
-                self._add_dead_letters(rows.filter(pa.array(mask)), reason, file)
+                self._add_dead_letters(rows.filter(pa.array(mask)), reason)
         self.counts.update({reason: int(mask.sum()) for reason, mask in violations.items()})
         valid_rows = rows.filter(pa.array(~is_rejected)) if is_rejected.any() else rows
         if len(times := to_micros_array(valid_rows[self.source.event_time])):
@@ -539,7 +565,7 @@ class RowValidator:
         self.counts["redelivered"] = stored_rows.redelivered
         if conflicting_rows.num_rows:
             self.counts["conflicting"] += conflicting_rows.num_rows
-            self._add_dead_letters(conflicting_rows, conflict_reason(self.source), file)
+            self._add_dead_letters(conflicting_rows, conflict_reason(self.source))
         return new_rows
 
     def staged(self, plan: IngestPlan, report: IngestReport, rows: PendingRows) -> StagedLoad:
@@ -550,10 +576,10 @@ class RowValidator:
 
         return StagedLoad(plan, report, rows, read_dead_letters, self.time_range)
 
-    def _add_dead_letters(self, dead_letters: pa.Table, reason: str, file: str) -> None:
-        for name, text in ((REASON_COLUMN, reason), (FILE_COLUMN, file)):
-            dead_letters = dead_letters.append_column(name, pa.repeat(text, dead_letters.num_rows))
-        self.dead.append(dead_letters)
+    def _add_dead_letters(self, rows: pa.Table, reason: str) -> None:
+        reasons, files = pa.repeat(reason, rows.num_rows), rows[FILE_COLUMN].cast(pa.string())
+        rows = rows.drop_columns(FILE_COLUMN).append_column(REASON_COLUMN, reasons)
+        self.dead.append(rows.append_column(FILE_COLUMN, files))
 
     def _find_violations(
         self, rows: pa.Table, is_duplicate: Mask, skip_mask: Mask
@@ -712,12 +738,11 @@ def iter_valid_batches(
     """Yields the valid rows of all pending files, counting them in ``validator``."""
     task, rows_read = f"ingest {plan.source.name}", 0
     total_rows = sum(rows.reader.rows for rows in plan.todo)
-    for rows in plan.todo:
-        for table in validator.read(rows):
-            yield validator.accept(table, rows.file.name, stored_rows)
-            rows_read += table.num_rows
-            if progress is not None:
-                progress(task, rows_read, max(rows_read, total_rows))
+    for table, files in validator.read_together(plan.todo):
+        yield validator.accept(table, files, stored_rows)
+        rows_read += table.num_rows
+        if progress is not None:
+            progress(task, rows_read, max(rows_read, total_rows))
 
 
 def noop_report(lake: Lake, plan: IngestPlan) -> IngestReport:

@@ -18,7 +18,7 @@ from tondo.features.derived.output import Output, WrittenRows
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.derived.row_files import read_row_groups, select_from
 from tondo.features.errors import BadInput
-from tondo.features.reading.piece import row_ranges
+from tondo.features.reading.batching import row_ranges
 from tondo.features.reading.type_inference import is_naive_time_type, to_logical_type
 from tondo.features.system.lake_files import read_with_prefetch, resolve_file_system
 from tondo.features.values.dtypes import arrow_schema

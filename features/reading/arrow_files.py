@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -11,6 +11,14 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.features.errors import BadInput
+from tondo.features.reading.batching import (
+    BATCH_ROWS,
+    VALUE_BYTES,
+    fill_batches,
+    row_ranges,
+    rows_per_batch,
+    split_batch,
+)
 from tondo.features.reading.files import DataFile, wrap_read_errors
 from tondo.features.reading.format import Format
 from tondo.features.reading.julian_dates import julian_date_warnings, rebase_first_day
@@ -18,9 +26,11 @@ from tondo.features.reading.names import flatten_schema, nested_column, top_leve
 from tondo.features.reading.nested_values import leaf_fields, map_leaves
 from tondo.features.reading.pandas_periods import periods_as_text, with_periods_as_strings
 from tondo.features.reading.parquet_sizes import check_expansion
-from tondo.features.reading.piece import BATCH_ROWS, FileBatch, FileReader, row_ranges
+from tondo.features.reading.piece import FileBatch, FileReader
 from tondo.features.values.dtypes import SCALAR_TYPES, DType
 from tondo.features.values.frozen import FrozenMap
+
+_PIECE_ROWS, _PIECES_PER_BATCH = 12_500, 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,10 +68,7 @@ class ParquetRows(FileReader):
                 read_groups = range(parquet.num_row_groups) if groups is None else groups
                 check_expansion(self.file, parquet.metadata, set(top_level_names), read_groups)
             first_row = 1
-            for batch in parquet.iter_batches(
-                BATCH_ROWS, row_groups=groups, columns=top_level_names
-            ):
-                batch.validate(full=True)  # strings may contain invalid UTF-8
+            for batch in _read_parquet_batches(parquet, top_level_names, groups):
                 rows = periods_as_text(batch)
                 for name in self.instants.keys() & top_level_names:
                     times = rows.column(name).cast(self.instants[name])
@@ -79,6 +86,26 @@ class ParquetRows(FileReader):
         with _open_parquet(self.file) as parquet:
             groups = map(parquet.metadata.row_group, range(parquet.metadata.num_row_groups))
             return list(map(list, row_ranges([group.num_rows for group in groups], BATCH_ROWS)))
+
+
+def _read_parquet_batches(
+    parquet: pq.ParquetFile, names: Sequence[str], groups: Sequence[int] | None
+) -> Iterator[pa.RecordBatch]:
+    """Reads small pieces and joins them, because the footer does not say how large rows are."""
+    piece_rows = min(_PIECE_ROWS, rows_per_batch(1, len(names) * VALUE_BYTES * _PIECES_PER_BATCH))
+    is_large = parquet.metadata.num_rows > _PIECE_ROWS
+
+    def read_pieces() -> Iterator[pa.RecordBatch]:
+        for piece in parquet.iter_batches(piece_rows, groups, names, use_threads=is_large):
+            piece.validate(full=True)  # strings may contain invalid UTF-8
+            yield piece
+
+    for pieces in fill_batches(read_pieces()):
+        if len(pieces) > 1:
+            with suppress(pa.ArrowInvalid):  # dictionaries may be too large for their indices
+                pieces[:] = [pa.concat_batches(pieces)]
+        while pieces:
+            yield pieces.pop(0)
 
 
 def _int96_types(parquet: pq.ParquetFile) -> Iterator[tuple[str, pa.DataType]]:
@@ -129,8 +156,7 @@ class ArrowRows(FileReader):
             (_, batches), first_row = _open_arrow(self.file, stack), 1
             for batch in batches:
                 batch.validate(full=True)  # corrupt offsets would crash the process
-                for start in range(0, batch.num_rows, BATCH_ROWS):
-                    chunk = periods_as_text(batch.slice(start, BATCH_ROWS))
+                for chunk in map(periods_as_text, split_batch(batch)):
                     yield FileBatch(
                         {n: nested_column(chunk, n) for n in names}, chunk.num_rows, first_row
                     )

@@ -19,13 +19,14 @@ import pyarrow as pa
 from pyarrow.fs import LocalFileSystem
 
 from tondo.features.errors import BadInput
+from tondo.features.reading.batching import BATCH_ROWS, split_batch
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.julian_dates import julian_date_warnings, rebase_first_day
 from tondo.features.reading.names import flatten_schema, nested_column, top_level_columns
 from tondo.features.reading.nested_values import leaf_fields, map_leaves
 from tondo.features.reading.orc_footer import OrcFooter
-from tondo.features.reading.piece import BATCH_ROWS, FileBatch, FileReader
+from tondo.features.reading.piece import FileBatch, FileReader
 from tondo.features.values.dtypes import SCALAR_TYPES, DType
 
 _SPARK_VERSION_KEY, _SPARK_TYPE_KEY = b"org.apache.spark.version", b"spark.sql.catalyst.type"
@@ -76,8 +77,7 @@ class OrcRows(FileReader):
                 if is_spark:
                     offset = _epoch_offset(self.file, footer.writer_zone(index)) if footer else 0
                     stripe = _with_spark_times(stripe, schema, offset)
-                for start in range(0, stripe.num_rows, BATCH_ROWS):
-                    rows = stripe.slice(start, BATCH_ROWS)
+                for rows in split_batch(stripe):
                     columns = {name: nested_column(rows, name) for name in names}
                     remarks = list(julian_date_warnings(columns if is_spark else {}))
                     if remarks:

@@ -13,23 +13,6 @@ from tondo.features.findings import Finding
 from tondo.features.reading.files import DataFile
 from tondo.features.values.frozen import FrozenMap
 
-BATCH_ROWS = 500_000
-
-
-def row_ranges(row_counts: Sequence[int], max_rows: int) -> Iterator[range]:
-    """Groups consecutive parts into ranges of at most ``max_rows`` rows.
-
-    ``row_counts`` holds each part's row count. An oversized part gets its own range.
-    """
-    start = total = 0
-    for index, count in enumerate(row_counts):
-        if index > start and total + count > max_rows:
-            yield range(start, index)
-            start, total = index, 0
-        total += count
-    if row_counts:
-        yield range(start, len(row_counts))
-
 
 @dataclass(frozen=True, slots=True)
 class FileBatch:

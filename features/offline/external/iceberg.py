@@ -40,7 +40,7 @@ from tondo.features.offline.iceberg.tables import pushdown_filter
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.metadata_cache import metadata_cache
 from tondo.features.offline.null_counts import NullCounts
-from tondo.features.reading.piece import row_ranges
+from tondo.features.reading.batching import row_ranges
 from tondo.features.reading.table_formats import newest_iceberg_metadata_path
 
 _PATH_HINT = "Pass a file that ends in .metadata.json, or the folder of a Hadoop catalog's table."

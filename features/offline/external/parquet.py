@@ -38,6 +38,7 @@ from tondo.features.offline.lake import Condition, filter_rows, to_arrow_express
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.offline.tables.changes import UnknownChanges
 from tondo.features.reading.arrow_files import ParquetRows
+from tondo.features.reading.batching import row_ranges
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.files import (
     COMPRESSION_BY_SUFFIX,
@@ -46,7 +47,7 @@ from tondo.features.reading.files import (
     parse_partition_values,
     visible_names,
 )
-from tondo.features.reading.piece import FileBatch, row_ranges
+from tondo.features.reading.piece import FileBatch
 from tondo.features.reading.spark_streams import UNCOMMITTED_REASON, commit_filter
 from tondo.features.reading.table import TypedRows, cast_batch, open_file
 from tondo.features.reading.table_formats import METADATA_FOLDERS, check_files_are_current

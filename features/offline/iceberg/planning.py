@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-from pyiceberg.expressions import BooleanExpression
+from pyiceberg.expressions import AlwaysTrue, BooleanExpression
 from pyiceberg.io import FileIO
 from pyiceberg.manifest import DataFile, DataFileContent, ManifestEntry, ManifestFile
 from pyiceberg.table import ManifestGroupPlanner, Table
@@ -38,6 +38,10 @@ def plan_entries(
     if (path := snapshot.manifest_list) not in cache.lists:
         cache.lists[path] = read_manifest_list(table.io, path)
     manifests: list[Any] = [_CachedManifest(m, cache.entries) for m in cache.lists[path]]
+    if row_filter == AlwaysTrue() and not any(each.content for each in manifests):
+        # Without delete files there is nothing to plan, but the planner would evaluate every file.
+        entries = (e for each in manifests for e in each.fetch_manifest_entry(table.io, True))
+        return [entry for entry in entries if entry.data_file.record_count]
     planner = ManifestGroupPlanner(table.metadata, table.io, row_filter)
     # plan_files also computes a residual filter for each file, which is slow and is not used.
     return [entry for each in planner.plan_manifest_entries(manifests) for entry in each]

@@ -14,6 +14,7 @@ from tondo.features.offline.lake import (
     CommitCheck,
     Condition,
 )
+from tondo.features.reading.batching import VALUE_BYTES
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +31,12 @@ class LakeFile:
     def path(self) -> str:
         """The path of the Parquet file."""
         return str(self.data.file_path).removeprefix("file://")
+
+    @property
+    def decoded_bytes(self) -> int:
+        """A low estimate of the file's size in memory."""
+        values = sum((self.data.value_counts or {}).values())
+        return max(int(self.data.file_size_in_bytes), values * VALUE_BYTES)
 
 
 @dataclass(frozen=True, slots=True)

@@ -57,7 +57,7 @@ from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.offline.shuffle.exchange import read_partition, write_partitioned, write_parts
 from tondo.features.offline.tables.event_files import EventFiles, group_files, read_files
-from tondo.features.reading.piece import row_ranges
+from tondo.features.reading.batching import row_ranges
 from tondo.features.system.lake_files import is_local
 from tondo.features.user_code.failures import FailureExamples, collect_failures
 

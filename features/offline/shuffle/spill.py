@@ -11,7 +11,7 @@ import pyarrow as pa
 
 from tondo.features.batch.queries import Ints
 from tondo.features.offline.shuffle.exchange import open_exchange, write_partitioned
-from tondo.features.reading.piece import row_ranges
+from tondo.features.reading.batching import row_ranges
 
 SPILL_BUCKETS = 1_024
 MAX_BUFFERED_ROWS = 250_000

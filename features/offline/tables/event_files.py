@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.shuffle.exchange import open_partition
-from tondo.features.reading.piece import row_ranges
+from tondo.features.reading.batching import row_ranges
 from tondo.features.system.lake_files import read_with_prefetch, resolve_file_system
 from tondo.features.values.dtypes import to_arrow
 
@@ -70,8 +70,12 @@ class EventFiles:
 
 
 def group_files(files: Sequence[Any], max_rows: int) -> Iterator[tuple[Any, ...]]:
-    """Groups files into batches of at most ``max_rows`` rows. A larger file is its own batch."""
-    for part in row_ranges([file.rows for file in files], max_rows):
+    """Groups files into batches of at most ``max_rows`` rows. A larger file is its own batch.
+
+    Batches of files that know their ``decoded_bytes`` are also limited in size.
+    """
+    sizes = [getattr(file, "decoded_bytes", 0) for file in files]
+    for part in row_ranges([file.rows for file in files], max_rows, sizes):
         yield tuple(files[part.start : part.stop])
 
 

@@ -38,7 +38,7 @@ from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.loading.known_rows import non_null_mask
 from tondo.features.offline.shuffle.exchange import ExchangePath, read_partition, write_partitioned
-from tondo.features.reading.piece import row_ranges
+from tondo.features.reading.batching import row_ranges
 
 TASK_ROWS = 500_000
 """The approximate number of events that one task loads."""

@@ -56,7 +56,7 @@ from tondo.features.online.recomputing.boundaries import Boundaries
 from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN, Positions
 from tondo.features.online.recomputing.rejoined import rejoin_events
 from tondo.features.online.recomputing.served_events import NEVER
-from tondo.features.reading.piece import row_ranges
+from tondo.features.reading.batching import row_ranges
 from tondo.features.values.frozen import FrozenMap
 
 TASK_REQUESTS = 131_072

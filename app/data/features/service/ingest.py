@@ -51,6 +51,7 @@ from tondo.features.offline.ingest import (
     replace_range,
 )
 from tondo.features.offline.lake import source_table_spec
+from tondo.features.offline.metadata_cache import sharing_metadata
 from tondo.features.offline.syncing import plan_sync
 from tondo.features.offline.tables.lake_events import with_table_schema
 from tondo.features.reading.format import Format
@@ -73,6 +74,7 @@ class _LoadOptions(TypedDict):
     needed: Mapping[str, DType | None]
 
 
+@sharing_metadata()  # its checks list the table's files several times
 def ingest_source(
     platform: Platform,
     library: Library,
