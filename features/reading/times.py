@@ -80,6 +80,8 @@ def _parse_text(column: ColumnContext, strings: pa.Array) -> pa.Array:
     if (instants := strict_cast(strings, UTC)) is not None:
         return instants
     normalized_strings = clean_strings(strings)
+    if (local_times := _parse_local_iso(normalized_strings)) is not None:
+        return _localize(column, strings, local_times)
     if pc.all(pc.match_substring_regex(normalized_strings, r"^-?\d{1,18}$")).as_py():
         return times_from_numbers(column, pc.cast(normalized_strings, pa.int64()))
     numbers = (
@@ -92,6 +94,27 @@ def _parse_text(column: ColumnContext, strings: pa.Array) -> pa.Array:
     return _parse_by_parts(
         column, strings, pc.replace_substring_regex(normalized_strings, *_ISO_BASIC_REWRITE)
     )
+
+
+def _parse_local_iso(strings: pa.Array) -> pa.Array | None:
+    """Parses the usual form of local times with Arrow, or returns None if any value has another."""
+    if (
+        strings.null_count == len(strings)
+        or (times := strict_cast(strings, NAIVE_TIMESTAMP)) is None
+    ):
+        return None
+    has_only_hour = pc.equal(pc.binary_length(strings), len("2025-01-31 10"))
+    return None if has_only_hour.true_count else times
+
+
+def _localize(column: ColumnContext, strings: pa.Array, local_times: pa.Array) -> pa.Array:
+    """Like ``times_from_local``, but an error quotes the first time without a zone."""
+    if column.format.zone is None:
+        bad_row = pc.index(local_times.is_valid(), True).as_py()
+        raise column.ambiguity_error(
+            bad_row, f"{strings[bad_row].as_py()!r} has no time zone", _ZONE_HINT
+        )
+    return times_from_local(column, local_times)
 
 
 def times_from_numbers(column: ColumnContext, numbers: pa.Array) -> pa.Array:
@@ -315,12 +338,7 @@ def _parse_by_parts(
     naive_times = pc.if_else(pc.equal(zones, ""), local_times, pa.scalar(None, NAIVE_TIMESTAMP))
     if naive_times.null_count == len(naive_times):
         return aware_times
-    if column.format.zone is None:
-        bad_row = pc.index(naive_times.is_valid(), True).as_py()
-        raise column.ambiguity_error(
-            bad_row, f"{strings[bad_row].as_py()!r} has no time zone", _ZONE_HINT
-        )
-    return pc.coalesce(times_from_local(column, naive_times), aware_times)
+    return pc.coalesce(_localize(column, strings, naive_times), aware_times)
 
 
 def _normalize_dates(column: ColumnContext, strings: pa.Array, is_unparsed: pa.Array) -> pa.Array:
