@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 import orjson
 
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.dataset import Dataset
 from tondo.training.package import Package, load_package
 from tondo.training.package.arrays import Floats
@@ -63,7 +64,9 @@ def _build_histogram(values: Floats, *, is_text: bool) -> dict[str, Any]:
         fractions = np.bincount(valid_values.astype(np.int64)) / valid_values.size
         edges = np.arange(min(int((fractions >= 0.01).sum()), len(fractions) - 1), dtype=np.float64)
     elif valid_values.size:
-        deciles = np.unique(np.quantile(valid_values, np.arange(1, 10) / 10, method="inverted_cdf"))
+        deciles = sorted_distinct(
+            np.quantile(valid_values, np.arange(1, 10) / 10, method="inverted_cdf")
+        )
         edges = deciles[deciles < valid_values.max()]
     counts = np.bincount(np.searchsorted(edges, valid_values), minlength=len(edges) + 1)
     missing_count = len(values) - len(valid_values)

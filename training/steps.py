@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 from tondo.features.definitions.plan import select_outputs
 from tondo.features.errors import BadInput
 from tondo.features.system.clock import Clock
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.canvas import CanvasModel
 from tondo.training.curves import CurveLog
 from tondo.training.dataset import (
@@ -101,7 +102,7 @@ def train(context: RunContext, dataset: Dataset) -> FittedModel:
     """
     model, labels = context.model, [split.label for split in dataset.splits().values()]
     if model.answer_kind == "probability" and not all(np.isin(x, (0, 1)).all() for x in labels):
-        raise invalid_label_error(model, np.unique(np.concatenate(labels)).tolist())
+        raise invalid_label_error(model, sorted_distinct(np.concatenate(labels)).tolist())
     fitted_model = fit(context, dataset)
     return _refit(context, dataset, fitted_model) if model.refit is True else fitted_model
 
@@ -193,7 +194,7 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
         prepare = compiler_for(fitted.framework)(dataset.plan, fitted.columns)
         dataset = dataset.reading(fitted.columns, lambda split: prepare(split.table))
     model, validation_split, test_rows = context.model, dataset.validate, dataset.test.table
-    indexes = np.unique(np.linspace(0, len(test_rows) - 1, SAMPLE_ROWS).astype(np.int64))
+    indexes = sorted_distinct(np.linspace(0, len(test_rows) - 1, SAMPLE_ROWS).astype(np.int64))
     typical_rows = _one_candidate_each(validation_split)
     if fitted.expected is not None and len(fitted.expected) < len(validation_split.label):
         validation_split = _drop_unseen_classes(validation_split.learnable())

@@ -18,6 +18,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.batch.order import argsort_selected, block_slices
+from tondo.features.values.distinct import sorted_distinct
 
 Ints = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
@@ -137,7 +138,7 @@ def entity_codes(spine: list[pa.Array], events: list[pa.Array]) -> tuple[Ints, I
             _combine_codes(spine_codes, left_codes, cardinality),
             _combine_codes(event_codes, right_codes, cardinality),
         )
-        distinct_codes = np.unique(spine_codes[spine_codes >= 0])
+        distinct_codes = sorted_distinct(spine_codes[spine_codes >= 0])
         spine_codes, event_codes = (
             _renumber(spine_codes, distinct_codes),
             _renumber(event_codes, distinct_codes),

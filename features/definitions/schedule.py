@@ -20,6 +20,7 @@ from tondo.features.durations import DAY
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.zones import local_time, utc_times
 from tondo.features.values.checks import set_fields
+from tondo.features.values.distinct import sorted_distinct
 
 _FIRST_MONDAY = 4 * DAY
 _REFERENCE_TIME = 20_089 * DAY
@@ -80,5 +81,5 @@ class Schedule:
         if step.months:
             times = np.array([step.shift(np.array([origin]), int(n))[0] for n in counts], np.int64)
         if is_local:
-            times = np.unique(utc_times(times, pa.repeat(zone, len(times))).values)
+            times = sorted_distinct(utc_times(times, pa.repeat(zone, len(times))).values)
         return np.asarray(times[(times >= start) & (times <= until)])

@@ -19,6 +19,7 @@ from tondo.features.errors import BadInput
 from tondo.features.offline.tables.data_files import FileLayout, WrittenFile
 from tondo.features.offline.tables.event_files import escape_name
 from tondo.features.reading.column import ConversionWarnings
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.time_ranges import END, START, Ranges, merge
 
 VIOLATION_COLUMN = "__violation"
@@ -131,7 +132,7 @@ class Output:
         is_pending = available_times > self.cut
         if not is_pending.any():
             return rows
-        days = np.unique(micros(rows[self.source.event_time])[is_pending] // DAY).tolist()
+        days = sorted_distinct(micros(rows[self.source.event_time])[is_pending] // DAY).tolist()
         result.pending = merge([*result.pending, *((day * DAY, (day + 1) * DAY) for day in days)])
         result.pending_rows += int(is_pending.sum())
         result.due = min(result.due, int(available_times[is_pending].min()))

@@ -26,6 +26,7 @@ from tondo.features.offline.joining.snapshots import pin_snapshots, resolve_snap
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.tables.lake_events import LakeEvents, with_table_schema
 from tondo.features.system.clock import SystemClock
+from tondo.features.values.distinct import sorted_distinct
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,7 +149,7 @@ class _TimeScan:
         source = self._label.source
         times = to_micros_array(events[source.event_time])
         if self._has_local_dates:
-            self._has_local_dates = are_midnights(np.unique(times), str(source.times))
+            self._has_local_dates = are_midnights(sorted_distinct(times), str(source.times))
         if self._label.has_late_events:
             known_times = to_micros_array(events[source.available_at])
             delays = known_times - times

@@ -14,6 +14,7 @@ from tondo.features.errors import BadInput
 from tondo.features.labels.coverage import Coverage, are_midnights
 from tondo.features.labels.plan import WINDOW_END
 from tondo.features.labels.report import LabelReport
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.naming import did_you_mean
 
@@ -65,7 +66,7 @@ class RowWindows:
         if not self._coverage.has_local_dates:
             return
         label, zone = self._label, str(self._label.source.times)
-        times = np.unique(to_int64_array(self.times)[self.is_mature])
+        times = sorted_distinct(to_int64_array(self.times)[self.is_mature])
         local_windows = replace(label, zone=zone).windows(times)
         if are_midnights(times, zone) and not np.array_equal(local_windows, label.windows(times)):
             raise BadInput(

@@ -10,6 +10,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.language.columns import Array, Mask, Values, as_arrow, null_mask, pc, to_numpy
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.integers import INT_MAX, INT_MIN
 
 _BLOCK_SIZE = 1 << 15
@@ -120,7 +121,7 @@ class Segments:
         """Returns the order that sorts each row by one key per element. Ties keep their order."""
         order = np.arange(len(keys))
         # Rows of one length form a matrix, which is much faster to sort than (row, key) pairs.
-        for length in np.unique(self.lengths[self.lengths > 1]):
+        for length in sorted_distinct(self.lengths[self.lengths > 1]):
             starts = self.starts[self.lengths == length, None]
             indices = starts + np.arange(length)
             order[indices] = starts + np.argsort(keys[indices], axis=1, kind="stable")

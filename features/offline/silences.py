@@ -14,6 +14,7 @@ from tondo.features.durations import DAY, FOREVER, MINUTE
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.stored_events import with_input_schema
+from tondo.features.values.distinct import sorted_distinct
 
 _MIN_PERIOD, _DEFAULT_PERIOD = 35 * DAY, 366 * DAY
 """The shorter one has weekends and the turn of a month, even if a training period does not."""
@@ -43,7 +44,7 @@ def extend_event_times(
     for where in ranges:
         for rows in table.pieces(snapshot, [*dict.fromkeys([column, *required])], where):
             timeline.add(to_micros_array(rows.drop_null()[column]))
-    return np.union1d(timeline.firsts, timeline.lasts)
+    return sorted_distinct(timeline.firsts, timeline.lasts)
 
 
 def usual_silence(times: Ints, period: tuple[int, int] | None = None) -> int:

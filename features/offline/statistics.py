@@ -31,6 +31,7 @@ from tondo.features.offline.events import open_event_table
 from tondo.features.offline.join import join_local
 from tondo.features.offline.joining.snapshots import pin_snapshots, resolve_snapshots
 from tondo.features.offline.lake import Condition, Lake
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.dtypes import from_arrow
 from tondo.features.values.frozen import FrozenMap
 
@@ -259,7 +260,10 @@ def _numeric_statistics(values: pa.ChunkedArray) -> dict[str, Any]:
     exact_values = numbers.to_numpy()  # converting to float could merge distinct long ids
     array: npt.NDArray[np.float64] = np.asarray(exact_values, dtype=np.float64)
     is_number = ~np.isnan(array)
-    nan_count, distinct_count = int((~is_number).sum()), len(np.unique(exact_values[is_number]))
+    nan_count, distinct_count = (
+        int((~is_number).sum()),
+        len(sorted_distinct(exact_values[is_number])),
+    )
     finite_values = array[np.isfinite(array)]
     if not finite_values.size:
         return {"nan": nan_count, "distinct": distinct_count}

@@ -44,6 +44,7 @@ from tondo.features.online.recomputing.served_events import (
     regroup_by_id,
 )
 from tondo.features.online.served import Position
+from tondo.features.values.distinct import sorted_distinct
 
 _POSITION_COLUMNS = [PARTITION_COLUMN, OFFSET_COLUMN]
 
@@ -403,7 +404,7 @@ def _features_at_positions(
 ) -> pa.Table:
     """Returns a view's features and error masks, from the events that each position included."""
     source, positions = view.view.source, Positions.from_served(served)
-    cuts = np.unique(positions.cuts)
+    cuts = sorted_distinct(positions.cuts)
     events, has_duplicates = drop_duplicates(on_time_events(events, source), source, int(cuts[0]))
     # Files may have added rows to joined tables after any cut.
     loads = cuts if any(name in source.joined for name in view.source_columns) else cuts[:0]

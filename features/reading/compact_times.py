@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 
 from tondo.features.reading.column import ColumnContext
 from tondo.features.reading.spelled_dates import CENTURY_PIVOT
+from tondo.features.values.distinct import sorted_distinct
 
 Integers = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
@@ -125,7 +126,7 @@ def _to_integers(numbers: pa.Array) -> Integers:
 def _likely_formats(numbers: Integers) -> list[_CompactFormat]:
     """Returns the formats that fit most numbers, so that one typo cannot change the result."""
     sample = numbers[numbers != 0]
-    sample = np.unique(sample[:: len(sample) // 1_000 + 1])
+    sample = sorted_distinct(sample[:: len(sample) // 1_000 + 1])
     if not len(sample):
         return []
     digit_count = len(str(sample[len(sample) // 2]))

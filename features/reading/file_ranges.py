@@ -14,6 +14,7 @@ from tondo.features.durations import DAY
 from tondo.features.findings import Finding
 from tondo.features.reading.names import is_named_like_an_id
 from tondo.features.reading.value_changes import detect_abrupt_change
+from tondo.features.values.distinct import sorted_distinct
 
 Floats = npt.NDArray[np.float64]
 _MIN_NUMBERS, _MIN_TIMES = 10, 50
@@ -77,7 +78,7 @@ def _scale_warnings(name: str, values: Mapping[Path, Floats]) -> Iterator[Findin
     medians = {
         path: float(np.median(numbers))
         for path, numbers in magnitudes.items()
-        if len(np.unique(numbers)) >= _MIN_NUMBERS
+        if len(sorted_distinct(numbers)) >= _MIN_NUMBERS
     }
     sorted_paths = sorted(medians, key=lambda path: medians[path])
     # Growth fills the range between the smallest and the largest; a change of unit leaves a gap.

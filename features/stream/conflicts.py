@@ -27,6 +27,7 @@ from tondo.features.offline.lake import (
 from tondo.features.offline.tables.row_digests import Words, row_digests
 from tondo.features.stream.classifier import ACCEPTED, EventBlock, EventClassifier
 from tondo.features.stream.log import EventLog, first_retained_offset
+from tondo.features.values.distinct import sorted_distinct
 
 _READ_EVENTS = 1_000
 """The maximum number of events in one log read."""
@@ -56,7 +57,7 @@ class ConflictFinder:
         rows, offsets = np.array([*block.originals.items()], np.int64).T
         duplicate_digests = self._digests(block.events.take(pa.array(rows)))
         is_conflict = np.zeros(len(rows), dtype=bool)
-        for originals in self._load_originals(block, np.unique(offsets).tolist()):
+        for originals in self._load_originals(block, sorted_distinct(offsets).tolist()):
             indices = pc.index_in(
                 pa.array(offsets), originals.column(OFFSET_COLUMN).combine_chunks()
             )

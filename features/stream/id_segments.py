@@ -17,6 +17,7 @@ import numpy.typing as npt
 
 from tondo.features.errors import DamagedData
 from tondo.features.system.files import atomic_write
+from tondo.features.values.distinct import sorted_distinct
 
 Integers = npt.NDArray[np.int64]
 DIGEST_START, DIGEST_END, AVAILABLE_AT, FILE_KEY = range(4)
@@ -75,7 +76,7 @@ class IdSegment:
 
     def _verify(self, positions: Integers) -> None:
         pages = positions // _PAGE_RECORDS
-        for page in np.unique(pages[~self._is_verified[pages]]).tolist():
+        for page in sorted_distinct(pages[~self._is_verified[pages]]).tolist():
             if _checksum(self._records, page) != self._checksums[page]:
                 raise DamagedIndex(f"page {page} of {self.path} is damaged")
             self._is_verified[page] = True

@@ -33,6 +33,7 @@ from tondo.features.stream.rows import PackedRows, pack_table
 from tondo.features.system.file_locks import open_locked
 from tondo.features.system.files import storage, write_file
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.values.distinct import sorted_distinct
 
 ORIGIN_FIELD = "__origin"
 """The log column that records each row's source file and row number."""
@@ -172,7 +173,7 @@ def _split_by_partition(
     source: Source, rows: pa.Table, partition_count: int
 ) -> Iterator[tuple[int, pa.Table]]:
     buckets = np.array(assign_partitions(source, rows, partition_count))
-    for partition in np.unique(buckets).tolist():
+    for partition in sorted_distinct(buckets).tolist():
         yield partition, rows.filter(pa.array(buckets == partition))
 
 

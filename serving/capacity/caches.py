@@ -8,6 +8,8 @@ from typing import Any, Self
 import numpy as np
 import numpy.typing as npt
 
+from tondo.features.values.distinct import sorted_distinct
+
 Array = npt.NDArray[np.float64]
 _UNGROUPED_ENTITIES, _BUCKET_COUNT = 10_000, 2_000
 
@@ -40,7 +42,7 @@ class PopularityDistribution:
         bucket_ends = np.geomspace(
             _UNGROUPED_ENTITIES, max(entities, _UNGROUPED_ENTITIES), _BUCKET_COUNT
         ).round()
-        edges = np.unique(bucket_ends) + 0.5
+        edges = sorted_distinct(bucket_ends) + 0.5
         counts = np.diff(edges)
         bucket_weights = _power_antiderivative(edges[1:], exponent) - _power_antiderivative(
             edges[:-1], exponent

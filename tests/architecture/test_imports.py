@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import ast
 import os
 import re
 import subprocess
@@ -254,6 +255,19 @@ def test_one_package_uses_internals_of_ray(modules: list[Any]) -> None:
     )
     using = {module.path.rpartition("/")[0] for module in modules if internal.search(module.text)}
     assert using == {"features/system/ray_internals"}
+
+
+def test_distinct_values_are_found_by_sorting(modules):
+    """These calls use a hash table, which is very slow for many values. See sorted_distinct."""
+    hashing = [
+        f"{module.path}:{node.lineno}"
+        for module in modules
+        if module.room != "examples" and re.search(r"np\.uni(que|on1d)", module.text)
+        for node in ast.walk(module.tree)
+        if isinstance(node, ast.Call) and not node.keywords
+        if ast.unparse(node.func) in ("np.unique", "np.union1d")
+    ]
+    assert not hashing
 
 
 def test_calls_that_macos_lacks_are_in_one_module_per_package(modules: list[Any]) -> None:

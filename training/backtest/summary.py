@@ -12,6 +12,7 @@ import pyarrow as pa
 from tondo.features.definitions.periods import format_period
 from tondo.features.durations import duration
 from tondo.features.findings import Finding
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.number_text import format_score
 from tondo.features.values.timestamps import format_timestamp
 from tondo.training.backtest.dates import format_date, read_times
@@ -110,7 +111,7 @@ def _period_problems(
             reason = "all rows have the weight 0"
         elif isinstance(fold.model.metric, Metric):
             reason = "its function returned None"
-        elif len(np.unique(outcomes[0].label)) == 1:
+        elif len(sorted_distinct(outcomes[0].label)) == 1:
             reason = "all rows have the same label"
         yield "undefined", f"{fold.model.metric} is undefined, because {reason}."
     if scored.rejected:

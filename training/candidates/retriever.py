@@ -19,6 +19,7 @@ from tondo.features.derived.side_tables import locate_plan
 from tondo.features.errors import BadInput
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import Lake
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.dtypes import to_arrow
 from tondo.training.package.arrays import Ints
 from tondo.training.package.candidates.index import ItemIndex, build_index
@@ -63,7 +64,7 @@ class Retriever:
         else:
             if index_times is None:
                 index_times = to_micros_array(queries[self.time_column])
-            times, parts = np.unique(index_times), []
+            times, parts = sorted_distinct(index_times), []
             for time, index in zip(times, self.indexes(times), strict=True):
                 parts += self.gather(features, np.flatnonzero(index_times == time), index)
         pairs = pa.concat_tables([self.schema.empty_table(), *parts]).sort_by(QUERY)

@@ -13,6 +13,7 @@ from tondo.features.durations import DAY
 from tondo.features.errors import BadInput
 from tondo.features.language.expressions import Col
 from tondo.features.offline.retrieval.splits import is_in_split
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.candidates.retriever import Retriever, pair_rows
 from tondo.training.canvas import CanvasModel
 from tondo.training.package.arrays import Ints
@@ -37,7 +38,7 @@ class LabeledQueries:
     @cached_property
     def useful(self) -> Ints:
         """The queries with a relevant item. No loss or metric of a ranking reads the others."""
-        return np.unique(self.relevant[QUERY])
+        return sorted_distinct(self.relevant[QUERY])
 
     def is_in(self, split: str) -> Mask:
         """Marks the queries of a split."""
@@ -72,7 +73,7 @@ def training_pairs(queries: LabeledQueries, retriever: Retriever) -> pa.Table:
 
     Raises BadInput if a split has no relevant candidate to learn from.
     """
-    numbers = np.union1d(queries.useful, np.flatnonzero(queries.is_in("validate")))
+    numbers = sorted_distinct(queries.useful, np.flatnonzero(queries.is_in("validate")))
     pairs, relevant = queries.candidates(retriever, numbers), queries.relevant
     matches = find_rows(pairs, relevant, [QUERY, queries.model.item])
     labels = np.append(relevant[LABEL], 0.0)[matches]

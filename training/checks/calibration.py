@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import numpy as np
 
 from tondo.features.findings import Finding
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.package.arrays import Floats
 
 _Z_THRESHOLD = 3
@@ -29,7 +30,7 @@ def calibration_remarks(
     weights = np.ones(len(labels)) if weights is None else weights
     is_used = (labels >= 0) & (weights > 0)
     labels, scores, weights = labels[is_used], scores[is_used], weights[is_used]
-    if len(np.unique(labels)) < 2:
+    if len(sorted_distinct(labels)) < 2:
         return
     weights = weights / weights.mean()
     if scores.ndim == 1:

@@ -12,6 +12,7 @@ import numpy as np
 
 from tondo.features.findings import Finding
 from tondo.features.language.types import infer_dtype
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.package import Package, Runtime
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.columns import output_types
@@ -89,4 +90,4 @@ def _sample_non_null_rows(rows: Matrix, index: int) -> Matrix:
     distinct_rows = valid_rows[
         np.unique(values[valid_rows], return_index=True)[1][:_MAX_DISTINCT_VALUES]
     ]
-    return rows[np.union1d(valid_rows[:: 1 + len(valid_rows) // _SAMPLE_ROWS], distinct_rows)]
+    return rows[sorted_distinct(valid_rows[:: 1 + len(valid_rows) // _SAMPLE_ROWS], distinct_rows)]

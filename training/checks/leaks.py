@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 import numpy as np
 from numpy.typing import NDArray
 
+from tondo.features.values.distinct import sorted_distinct
+
 if TYPE_CHECKING:  # tondo init uses this module, and needs no model package
     from tondo.training.package.arrays import Floats, Matrix
 
@@ -55,7 +57,7 @@ def quantile_bins(values: Matrix | Floats) -> NDArray[np.int64]:
         else valid_values
     )
     tied_edges = edges[1:][edges[1:] == edges[:-1]]  # a frequent value gets its own bin
-    edges = np.unique([*edges, *np.nextafter(tied_edges, -np.inf)])
+    edges = sorted_distinct([*edges, *np.nextafter(tied_edges, -np.inf)])
     return np.where(np.isnan(values), len(edges) + 1, np.searchsorted(edges, values, side="left"))
 
 

@@ -10,6 +10,7 @@ import pyarrow as pa
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.findings import Finding
 from tondo.features.language.expressions import Col
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import MatrixColumn, compute_column, narrowed, output_types
 
@@ -34,8 +35,8 @@ def precision_loss_warning(
             continue  # float32 holds these exactly
         numbers = numbers[np.isfinite(numbers)]
         exact_values = numbers[:: max(1, len(numbers) // _SAMPLE_ROWS)]
-        unique_values = np.unique(exact_values)
-        float32_count = len(np.unique(narrowed(unique_values.astype(np.float64))))
+        unique_values = sorted_distinct(exact_values)
+        float32_count = len(sorted_distinct(narrowed(unique_values.astype(np.float64))))
         if float32_count == len(unique_values):
             continue
         low, high = np.quantile(unique_values, [0.05, 0.95], method="nearest").tolist()

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.comparison.results import ReplaySegment
 from tondo.training.comparison.tallies import ColumnTally, Selection
 from tondo.training.package.arrays import Floats, Ints
@@ -62,7 +63,7 @@ def _best_range(counts: Ints, total: Ints) -> tuple[int, int]:
     """Searches quantiles of the changed rows for the best range, then refines its bounds."""
     sums = np.concatenate([[[0, 0]], np.cumsum(counts, axis=0)])
     quantiles = np.searchsorted(sums[:, 1], np.linspace(0, sums[-1, 1], _MAX_BOUNDS))
-    bounds = np.unique([*np.maximum(quantiles - 1, 0), *quantiles, len(counts)])
+    bounds = sorted_distinct([*np.maximum(quantiles - 1, 0), *quantiles, len(counts)])
     starts, ends = (bounds[index] for index in np.triu_indices(len(bounds), 1))
     end = int(ends[_log_ratios(sums[ends] - sums[starts], total).argmax()])
     start = int(_log_ratios(sums[end] - sums[:end], total).argmax())

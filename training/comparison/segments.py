@@ -8,6 +8,7 @@ from itertools import pairwise
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.naming import did_you_mean
 from tondo.training.comparison.batch import ComparedBatch, ComparisonSettings
 from tondo.training.comparison.hotspots import find_hotspots
@@ -147,7 +148,7 @@ def _partition(tally: ColumnTally) -> Iterator[Selection]:
     if tally.is_binned or (tally.is_ordered and has_many and not tally.has_codes):
         rows = np.cumsum(tally.counts[cells, 0])
         ends = np.searchsorted(rows, rows[-1] * np.arange(1, _RANGES + 1) / _RANGES) + 1
-        for start, end in pairwise([0, *np.unique(ends).tolist()]):
+        for start, end in pairwise([0, *sorted_distinct(ends).tolist()]):
             yield tally.select_range(cells, start, end)
     else:
         if has_many or not tally.is_ordered:

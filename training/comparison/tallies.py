@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.batch.queries import to_contiguous
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.comparison.batch import Mask
 from tondo.training.comparison.features import is_number
 from tondo.training.comparison.grid import grid_bins, grid_edges
@@ -143,7 +144,7 @@ class ColumnTally:
             low, high = np.sort(np.asarray(self._values, np.float64))[[10, -10]].tolist()
             if 0 < high - low < abs(high) / 2:
                 digits = 1 - math.floor(math.log10(high - low))
-                edges = np.union1d(edges, np.linspace(low, high, 200).round(digits))
+                edges = sorted_distinct(edges, np.linspace(low, high, 200).round(digits))
         cells = np.append(self._bins(self._values, edges), [len(edges)] * 2)
         counts = np.zeros((len(edges) + 1, 3), np.int64)
         np.add.at(counts, cells, self.counts)

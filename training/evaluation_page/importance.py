@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.definition.metrics import AnyMetric
 from tondo.training.evaluation_page.results import FeatureImportance
 from tondo.training.head_start import result_of
@@ -89,7 +90,7 @@ def _sample_indexes(rows: Outcomes, count: int, rng: np.random.Generator) -> Any
     row_count = len(rows.label)
     if rows.group is None:
         return np.sort(rng.permutation(row_count)[:count])
-    groups = rng.permutation(np.unique(rows.group))
+    groups = rng.permutation(sorted_distinct(rows.group))
     return np.flatnonzero(np.isin(rows.group, groups[: max(1, len(groups) * count // row_count)]))
 
 
@@ -118,7 +119,7 @@ def tree_importances(
     tree_gains, columns = gain_fractions(package, matrix.shape[1]), column_slices(package)
     if tree_gains is None:
         return [None] * len(columns), [None] * len(columns), [""] * len(columns)
-    sample = matrix[np.unique(np.linspace(0, len(matrix) - 1, _SHAP_ROWS).astype(int))]
+    sample = matrix[sorted_distinct(np.linspace(0, len(matrix) - 1, _SHAP_ROWS).astype(int))]
     values = compute_contributions(package, package.shared_runtime(), sample).values
     shap = np.abs(values).mean(axis=(0, 1))
     directions = [

@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 from tondo.features.errors import BadInput, DamagedData
 from tondo.features.findings.results import with_findings
 from tondo.features.offline.retrieval.splits import serialize_split
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
 from tondo.training.definition.metrics import AnyMetric, is_higher_better
@@ -154,7 +155,7 @@ def _score_sample(model: CanvasModel, split: Split, runtime: Runtime) -> Outcome
     rows: Any = slice(None)
     if (entities := entity_ids(model, split.table)) is None:
         rows = slice(None, None, step)
-    elif (step := min(step, len(keys := np.unique(entities)) // _MIN_ROWS)) > 1:
+    elif (step := min(step, len(keys := sorted_distinct(entities)) // _MIN_ROWS)) > 1:
         rows = np.isin(entities, keys[::step])
     sample = Outcomes(split.label, split.label, entity=entities, weight=split.weight).take(rows)
     return sample.with_scores(runtime.predict(split.matrix[rows]))
@@ -247,7 +248,7 @@ def _margin_factor(rows: Outcomes) -> float | None:
     """Returns the 95% margin in bootstrap standard errors, which is wider for few entities."""
     if rows.entity is None:
         return _Z_95
-    count = len(np.unique(rows.entity))
+    count = len(sorted_distinct(rows.entity))
     return t_quantile(0.975, count - 1) * (count / (count - 1)) ** 0.5 if count > 1 else None
 
 

@@ -13,6 +13,7 @@ from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.findings import Finding
 from tondo.features.reading.names import is_named_like_an_id
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.canvas import CanvasModel
 from tondo.training.checks.leaks import LEAK_THRESHOLD, describe_leak
 from tondo.training.checks.precision import label_precision_warning, precision_loss_warning
@@ -104,7 +105,7 @@ def _feature_warnings(dataset: Dataset, package: Package, offset: str) -> Iterat
         limit = LEAK_THRESHOLD if _reads_request(dataset.plan, name) else _NEAR_PERFECT_SCORE
         if values.shape[1] != 1:
             continue
-        is_id = is_named_like_an_id(name) and len(np.unique(values)) == len(values)
+        is_id = is_named_like_an_id(name) and len(sorted_distinct(values)) == len(values)
         if leak := describe_leak(name, values[:, 0], labels, is_id=is_id, limit=limit):
             yield Finding(
                 "label-leak",
@@ -173,7 +174,7 @@ def _label_warnings(dataset: Dataset) -> Iterator[Finding]:
         )
     else:
         yield from noisy_metric_remarks(answer.kind, test_labels)
-    if answer.kind == "probability" and len(np.unique(test_labels)) < 2:
+    if answer.kind == "probability" and len(sorted_distinct(test_labels)) < 2:
         yield Finding(
             "few-test-rows",
             "All test rows have the same outcome, so the model cannot be evaluated.",

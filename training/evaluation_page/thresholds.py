@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.package.arrays import Floats
 
 _GRID_SIZE = 120
@@ -34,7 +35,7 @@ def threshold_points(label: Floats, score: Floats) -> list[list[float | None]]:
     sorted_scores, is_positive = score[order], label[order] == 1
     tie_ends = np.append(np.flatnonzero(np.diff(sorted_scores)), len(sorted_scores) - 1)
     grids = [np.linspace(0, 1, _GRID_SIZE), np.geomspace(1 / len(tie_ends), 1, _GRID_SIZE)]
-    indexes = np.unique(np.rint(np.concatenate(grids) * (len(tie_ends) - 1)).astype(int))
+    indexes = sorted_distinct(np.rint(np.concatenate(grids) * (len(tie_ends) - 1)).astype(int))
     cutoffs = tie_ends[indexes]
     points = np.stack(
         [sorted_scores[cutoffs], np.cumsum(is_positive)[cutoffs], np.cumsum(~is_positive)[cutoffs]],

@@ -9,6 +9,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.number_text import format_score
 from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import Dataset, Split
@@ -59,7 +60,7 @@ class RandomBaseline(Predictions):
         if not len(labels := outcomes.label):
             return None
         fraction = float(np.average(labels >= 0, weights=outcomes.weight))
-        return 2 * fraction / (1 + fraction) / len(np.unique(labels))
+        return 2 * fraction / (1 + fraction) / len(sorted_distinct(labels))
 
 
 def for_baselines(model: CanvasModel) -> CanvasModel:

@@ -10,6 +10,7 @@ from functools import partial
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.number_text import format_score
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.kinds import OUTPUT_KINDS
@@ -124,7 +125,7 @@ def _degrees_of_freedom(part: _Part, groups: Ints) -> int:
     """Satterthwaite's approximation, which is low if a few groups have most of the weight."""
     weight = part.candidate.outcomes.weight
     if weight is None:
-        return len(np.unique(groups)) - 1
+        return len(sorted_distinct(groups)) - 1
     variances = np.bincount(groups, (weight / weight.max()) ** 2)
     return round(float(variances.sum() ** 2 / (variances**2).sum())) - 1
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from tondo.features.durations import DAY
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.package.arrays import Ints
 
 _LENGTHS = {"day": DAY, "week": 7 * DAY, "year": 365.2425 * DAY}
@@ -31,7 +32,7 @@ class Season:
 
 def find_seasons(times: Ints) -> list[Season]:
     """Returns the two shortest seasons that have several steps, or none for irregular times."""
-    times = np.unique(times)
+    times = sorted_distinct(times)
     if len(times) < 3:
         return []
     gaps = np.diff(times)

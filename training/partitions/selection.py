@@ -8,6 +8,7 @@ from dataclasses import replace
 import numpy as np
 
 from tondo.features.findings import Finding
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
 from tondo.training.package.arrays import Floats, Ints, Matrix
@@ -109,7 +110,9 @@ class _Judge:
         if any(compute_lead(each, candidate, baseline) <= 0 for each in {metric, loss or metric}):
             return False
         groups = self._groups[rows]
-        if len(np.unique(groups)) < _GROUPS:  # the partition is one entity, or one span of time
+        if (
+            len(sorted_distinct(groups)) < _GROUPS
+        ):  # the partition is one entity, or one span of time
             groups = np.arange(len(rows)) * _GROUPS // len(rows)
         groups = np.unique(groups, return_inverse=True)[1] % _GROUPS
         return is_significant(metric, candidate, baseline, groups, _LEVEL)

@@ -24,6 +24,7 @@ from tondo.features.offline.freshness import DataEnd, complete_until
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.stored_events import EventTable
 from tondo.features.offline.tables.lake_events import LakeEvents
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.dtypes import from_arrow
 from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
@@ -235,7 +236,7 @@ def _check_binary_outputs(model: CanvasModel, labels: pa.ChunkedArray) -> None:
         zip(model.spine.labels(), model.output_kinds, strict=False)
     ):
         if kind == "probability":
-            values = np.unique(pc.list_element(labels, index).to_numpy())
+            values = sorted_distinct(pc.list_element(labels, index).to_numpy())
             if not np.isin(values, (0, 1)).all():
                 raise invalid_label_error(model, values.tolist(), name)
 

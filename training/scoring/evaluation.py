@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.dataset import Dataset, Split
 from tondo.training.definition.metrics import AnyMetric
 from tondo.training.gallery import Metric
@@ -123,6 +124,6 @@ def segment_metrics(
 
 def _compute_curves(name: str, label: Floats, score: Floats) -> Curves:
     fpr, tpr = scores.roc(label, score)
-    indexes = np.unique(np.linspace(0, len(fpr) - 1, _CURVE_POINTS).astype(int))
+    indexes = sorted_distinct(np.linspace(0, len(fpr) - 1, _CURVE_POINTS).astype(int))
     bins = scores.calibration(label, score)
     return Curves(name, tuple(fpr[indexes].tolist()), tuple(tpr[indexes].tolist()), bins)

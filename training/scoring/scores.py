@@ -11,6 +11,7 @@ from typing import Any
 
 import numpy as np
 
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.package.arrays import Floats, Ints
 
 BIN_COUNT = 10
@@ -206,7 +207,7 @@ def macro_auc(label: Floats, score: Floats, weight: Floats | None = None) -> flo
 
 
 def _count_unseen_classes(label: Floats) -> int:
-    return len(np.unique(label[label < 0]))
+    return len(sorted_distinct(label[label < 0]))
 
 
 def pinball(label: Floats, score: Floats, levels: Floats, weight: Floats | None = None) -> float:
@@ -284,7 +285,7 @@ def popularity_ranks(
     ``other_items`` are ranked too, but not counted.
     """
     parts = [train_items, items, *([] if other_items is None else [other_items])]
-    catalog = np.unique(np.concatenate(parts))
+    catalog = sorted_distinct(np.concatenate(parts))
     keys = -np.bincount(np.searchsorted(catalog, train_items), weights, len(catalog))
     order, item_keys = np.sort(keys), keys[np.searchsorted(catalog, items)]
     bounds = np.searchsorted(order, item_keys), np.searchsorted(order, item_keys, "right") - 1

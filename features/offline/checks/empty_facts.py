@@ -21,6 +21,7 @@ from tondo.features.language.previous import uses_previous
 from tondo.features.language.python_calls import calls_python
 from tondo.features.offline.loading.known_rows import LoadReader, Mask
 from tondo.features.offline.tables.row_digests import NumberSet, UInt64Array, row_digests
+from tondo.features.values.distinct import sorted_distinct
 
 _MAX_COLUMNS_SHOWN = 5
 
@@ -86,7 +87,9 @@ class _LastValueFields:
         for name, keys, has_value in self._iter_value_masks(read_new):
             null_keys[name].append(keys[~has_value])
             non_null_keys[name].add(keys[has_value])
-        candidates = {name: np.unique(np.concatenate(parts)) for name, parts in null_keys.items()}
+        candidates = {
+            name: sorted_distinct(np.concatenate(parts)) for name, parts in null_keys.items()
+        }
         candidates = {
             name: keys[~non_null_keys[name].contains(keys)] for name, keys in candidates.items()
         }

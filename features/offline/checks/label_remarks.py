@@ -22,6 +22,7 @@ from tondo.features.offline.checks.load_review import (
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.retrieval.labels import Label
+from tondo.features.values.distinct import sorted_distinct
 
 _TIMESTAMP_SAMPLE_SIZE = 30
 
@@ -52,11 +53,11 @@ def horizon_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[Finding
     times = np.empty(0, np.int64)
     with suppress(NotFound, Unavailable):  # an external table may have changed since
         for rows in open_event_table(label.source, lake).pieces(snapshot, [time_column]):
-            times = np.union1d(times, to_micros_array(rows[time_column].drop_null()))
+            times = sorted_distinct(times, to_micros_array(rows[time_column].drop_null()))
             if len(times) >= _TIMESTAMP_SAMPLE_SIZE:
                 break
     # Local midnight is two different times of day in UTC.
-    if len(np.unique(times % DAY)) <= 2 < len(times):
+    if len(sorted_distinct(times % DAY)) <= 2 < len(times):
         days = label.horizon // DAY  # two more hours also cover a clock change
         yield Finding(
             "label-boundary",

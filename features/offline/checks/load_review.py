@@ -33,6 +33,7 @@ from tondo.features.offline.tables.row_digests import (
     column_digests,
     row_digests,
 )
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.number_text import format_row_count
 
 _READ_BATCH_ROWS = 500_000
@@ -248,7 +249,7 @@ def _count_replaced_facts(read: LoadReader, view: FeatureView) -> int:
     for rows in read([*dict.fromkeys([*view.key_inputs, *columns])]):
         ids = [*event_keys(view, rows), *typed_columns(rows, view.source, columns).values()]
         digests.append(row_digests(ids)[0][has_key_mask(view, rows) & non_null_mask(rows, columns)])
-    return sum(map(len, digests)) - len(np.unique(np.concatenate(digests)))
+    return sum(map(len, digests)) - len(sorted_distinct(np.concatenate(digests)))
 
 
 def review_facts(

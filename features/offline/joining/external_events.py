@@ -13,7 +13,6 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
@@ -33,6 +32,7 @@ from tondo.features.offline.shuffle.exchange import ExchangePath
 from tondo.features.offline.stored_events import EventTable
 from tondo.features.offline.tables.event_files import EventFile, EventFiles
 from tondo.features.system.lake_files import is_local, resolve_file_system
+from tondo.features.values.distinct import sorted_distinct
 
 type TableOpener = Callable[[Source, Lake, Mapping[str, int]], EventTable]
 """Opens a source's events, given the snapshots of the tables that it joins."""
@@ -181,7 +181,7 @@ def _split_by_bucket(
             for start, end in itertools.pairwise([*starts, rows.num_rows]):
                 yield int(bucket_ids[start]), rows.slice(start, end - start)
         else:
-            for bucket in np.unique(bucket_ids).tolist():
+            for bucket in sorted_distinct(bucket_ids).tolist():
                 yield bucket, rows.filter(pa.array(bucket_ids == bucket))
 
 

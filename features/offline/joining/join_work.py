@@ -30,6 +30,7 @@ from tondo.features.offline.shuffle.exchange import (
     write_parts,
 )
 from tondo.features.offline.tables.event_files import EventFile, iter_file_tables, read_files
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.dtypes import as_dtype, to_arrow
 from tondo.features.values.frozen import structural_key
 
@@ -161,7 +162,7 @@ def find_split_times(task: BucketRange, max_rows: int) -> list[int]:
     batches = _read_batches(task, [column])
     times = np.concatenate([to_micros_array(batch.column(column).drop_null()) for batch in batches])
     indices = np.arange(max_rows, len(times), max_rows)
-    return np.unique(np.partition(times, indices)[indices]).tolist() if len(indices) else []
+    return sorted_distinct(np.partition(times, indices)[indices]).tolist() if len(indices) else []
 
 
 def split_task(task: BucketRange, split_times: Sequence[int]) -> list[BucketRange]:

@@ -17,6 +17,7 @@ from tondo.features.offline.loading.known_rows import LoadReader, non_null_mask
 from tondo.features.offline.loading.repeats import match_copies
 from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.offline.tables.row_digests import UInt64Array, column_digests
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.number_text import format_row_count
 
 
@@ -134,7 +135,7 @@ def count_duplicate_rows(read: LoadReader, source: Source, columns: Sequence[str
     """Counts the rows that duplicate an earlier row in ``columns``, by default in all."""
     columns = [*(columns or source.given_columns)]
     digests = _concat([column_digests(batch, source, columns) for batch in read(columns)])
-    return len(digests) - len(np.unique(digests))
+    return len(digests) - len(sorted_distinct(digests))
 
 
 def _count_matches(

@@ -26,6 +26,7 @@ from tondo.features.offline.loading.known_rows import (
 )
 from tondo.features.offline.loading.loaded_files import unfilled_columns
 from tondo.features.offline.tables.row_digests import UInt64Array, row_digests
+from tondo.features.values.distinct import sorted_distinct
 
 _CHANCE_FACTOR = 3
 """If two sets of rows are independent, they share about as many equal rows as they have among
@@ -55,7 +56,7 @@ class RowMatching:
         stored_digests = defaultdict[int, list[UInt64Array]](list)
         for rows in filter(len, stored):
             depths = self._depths(rows)
-            for depth in np.unique(depths).tolist():
+            for depth in sorted_distinct(depths).tolist():
                 stored_digests[depth].append(self._digests(rows.filter(depths == depth), depth))
         new_digests = {depth: [_NO_DIGESTS] for depth in (*stored_digests, len(self.fillable))}
         depth_parts = [np.zeros(0, np.int64)]
@@ -76,7 +77,7 @@ class RowMatching:
             is_stored=matched_depths >= 0,
             fills=fills,
             filled_columns=tuple(
-                self.fillable[depth - 1] for depth in np.unique(new_depths[fills])
+                self.fillable[depth - 1] for depth in sorted_distinct(new_depths[fills])
             ),
             new=np.concatenate(new_digests[len(self.fillable)]),
             stored=np.concatenate(
@@ -195,7 +196,7 @@ def find_overlapping_files(
 
 
 def _closest_pairs(digests: Sequence[UInt64Array]) -> Iterable[tuple[int, int]]:
-    distinct = [np.unique(each) for each in digests]
+    distinct = [sorted_distinct(each) for each in digests]
     values = np.concatenate(distinct)
     order = np.argsort(values, kind="stable")
     files = np.repeat(np.arange(len(distinct)), [*map(len, distinct)])[order]
@@ -225,7 +226,7 @@ def match_copies(digests: UInt64Array, others: UInt64Array) -> Mask:
 
 
 def _count_own_copies(*sides: UInt64Array) -> int:
-    return sum(len(digests) - len(np.unique(digests)) for digests in sides)
+    return sum(len(digests) - len(sorted_distinct(digests)) for digests in sides)
 
 
 def _lacks_id(rows: pa.Table, source: Source) -> Mask:

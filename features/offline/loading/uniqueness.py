@@ -17,6 +17,7 @@ from tondo.features.algebra.view import on_time_events, typed_columns
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.loading.known_rows import DuplicateChecker, Ints, non_null_mask
 from tondo.features.offline.tables.row_digests import NumberSet, column_digests, row_digests
+from tondo.features.values.distinct import sorted_distinct
 
 POSITION_COLUMN = "__position"
 """The column that stores each row's index within its load."""
@@ -68,7 +69,7 @@ def duplicate_positions(
             for rows in _iter_candidate_rows(read(), source)
         )
         positions.append(_rejected_positions(candidates, source))
-    return np.unique(np.concatenate(positions))
+    return sorted_distinct(np.concatenate(positions))
 
 
 def _iter_candidate_rows(batches: Iterable[pa.Table], source: Source) -> Iterator[pa.Table]:

@@ -16,6 +16,7 @@ import pyarrow.parquet as pq
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.offline.tables.event_files import escape_name
 from tondo.features.system.lake_files import is_local, resolve_file_system
+from tondo.features.values.distinct import sorted_distinct
 
 _FILE_BYTES = 64 << 20
 """The size in memory of the rows that are collected for one file, or for one file per bucket."""
@@ -75,7 +76,7 @@ class FileLayout:
             return
         keys = rows.select([escape_name(self.bucket_by)])
         buckets = np.where(keys[0].is_null().to_numpy(), -1, assign_buckets(keys, self.buckets))
-        for bucket in np.unique(buckets).tolist():
+        for bucket in sorted_distinct(buckets).tolist():
             yield self._write_file(rows.filter(buckets == bucket), None if bucket < 0 else bucket)
 
     def _write_file(self, rows: pa.Table, bucket: int | None) -> WrittenFile:

@@ -57,6 +57,7 @@ from tondo.features.online.recomputing.positions import REQUEST_TIME_COLUMN, Pos
 from tondo.features.online.recomputing.rejoined import rejoin_events
 from tondo.features.online.recomputing.served_events import NEVER
 from tondo.features.reading.batching import row_ranges
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.frozen import FrozenMap
 
 TASK_REQUESTS = 131_072
@@ -178,7 +179,7 @@ class PositionJoin:
         """Groups a view's served versions by boundary. None stands for the current one."""
         role, versions = self._position_roles[view.role], set[int]()
         for spine in (open_partition(path, 0) for path in self._parts):
-            versions.update(np.unique(Positions.from_columns(spine, role).versions).tolist())
+            versions.update(sorted_distinct(Positions.from_columns(spine, role).versions).tolist())
         groups: dict[Boundary | None, list[int]] = {}
         for version in sorted(versions):
             groups.setdefault(boundaries[view.role].get(version), []).append(version)
@@ -282,5 +283,5 @@ def _joined_load_times(view: ViewPlan, lake: Lake, first_cut: int) -> Ints:
         recent = [Condition(column, ">=", first_cut)]
         for rows in table.pieces(table.latest(), [column, OFFSET_COLUMN], recent):
             loaded_times = rows[column].filter(rows[OFFSET_COLUMN].is_null())
-            times = np.union1d(times, to_micros_array(loaded_times))
+            times = sorted_distinct(times, to_micros_array(loaded_times))
     return times

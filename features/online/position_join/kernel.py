@@ -29,6 +29,7 @@ from tondo.features.online.position_join.visibility import split_into_chains
 from tondo.features.online.recomputing.backfills import Backfill
 from tondo.features.online.recomputing.positions import AT_REQUEST_TIME, UNAVAILABLE, Positions
 from tondo.features.online.recomputing.rejoined import RejoinFunction
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.dtypes import to_arrow
 
 
@@ -104,7 +105,7 @@ class PositionKernel:
         source = self.view.view.source
         times = events[source.available_at]
         if source.has_facts:  # the join kernel takes no other arrival times for these
-            return np.union1d(to_micros_array(times.unique()), self.joined_loads)
+            return sorted_distinct(to_micros_array(times.unique()), self.joined_loads)
         has_order = self.has_duplicates or uses_previous(*self.view.aggregations.values())
         if source.stream is None or not (has_order or len(self.joined_loads)):
             return self.joined_loads
@@ -112,7 +113,7 @@ class PositionKernel:
         if self.has_duplicates and (is_duplicate := duplicate_mask(events, source)) is not None:
             ids = id_codes(event_ids(events, source))
             is_deciding = is_deciding | np.isin(ids, ids[is_duplicate])
-        return np.union1d(to_micros_array(times)[is_deciding], self.joined_loads)
+        return sorted_distinct(to_micros_array(times)[is_deciding], self.joined_loads)
 
     def _features(self, events: pa.Table, keys: pa.Table, known_from: Ints) -> pa.Table:
         features = features_as_of(self.view, events, keys, known_from=known_from)

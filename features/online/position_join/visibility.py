@@ -27,6 +27,7 @@ from tondo.features.definitions.plan import ViewPlan
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
 from tondo.features.online.recomputing.positions import Positions
 from tondo.features.online.recomputing.served_events import NEVER
+from tondo.features.values.distinct import sorted_distinct
 
 
 def split_into_chains(
@@ -69,7 +70,7 @@ def _behind_mask(codes: Ints, times: Ints, positions: Positions) -> Mask:
         if (is_same_entity & (values[1:] < values[:-1])).any():
             ranks = values - values.min()
             if ranks.max() >> 32:
-                ranks = np.searchsorted(np.unique(values), values)
+                ranks = np.searchsorted(sorted_distinct(values), values)
             sort_keys = codes << 32 | ranks
             is_behind |= sort_keys < np.maximum.accumulate(sort_keys)
     return is_behind

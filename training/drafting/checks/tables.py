@@ -13,6 +13,7 @@ from tondo.features.findings import Finding
 from tondo.features.language.expressions import Call
 from tondo.features.offline.checks.key_spellings import key_spelling_remarks
 from tondo.features.system.clock import SystemClock
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.timestamps import FUTURE_TOLERANCE
 from tondo.training.drafting.draft import Draft
 from tondo.training.drafting.profile.measures import is_numeric
@@ -138,7 +139,7 @@ def _short_histories(draft: Draft) -> Iterator[Finding]:
         if v.is_history and draft.time and v.table.name != draft.main.name
     ):
         ends = drop_placeholder_times(view.table.columns[view.time].times)
-        gap = np.diff(np.unique(ends)).max(initial=0)
+        gap = np.diff(sorted_distinct(ends)).max(initial=0)
         fraction = (draft.main.columns[draft.time].times > ends.max() + 2 * gap).mean()
         if fraction > _MIN_UNCOVERED_FRACTION:
             last_day = np.datetime64(int(ends.max() // DAY), "D")

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.drafting.events.label import EventLabel
 from tondo.training.drafting.events.roles import find_amount_factors
 from tondo.training.drafting.link.paths import JoinPaths
@@ -70,7 +71,7 @@ def select_event_columns(
         for column in columns
         if column.non_null_count > count_groups(entities)
         if count_groups(pairs := combine_codes(entities, column.codes))
-        == len(np.unique(entities[pairs >= 0]))
+        == len(sorted_distinct(entities[pairs >= 0]))
     ]
     # An attribute equals its own mean, so it must not be compared with itself.
     events = replace(table, columns={n: c for n, c in table.columns.items() if n not in attributes})

@@ -12,6 +12,7 @@ import tondo.features as f
 from tondo.features.durations import DAY, Duration
 from tondo.features.language.aggregations import Aggregation, EventCount
 from tondo.features.language.expressions import Expr
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.windows import default_hop
 from tondo.training.drafting.feature_names import (
     to_feature_name,
@@ -154,7 +155,7 @@ def _has_gaps(main: MainTable, horizon: DraftHorizon) -> bool:
     """Checks whether the newest row that a forecast sees is older for some rows than for others."""
     times, rows = main.table.columns[main.time].floats, _last_known_rows(main, horizon)
     ages = (times - times[rows])[rows >= 0]
-    return not horizon.step or len(np.unique(np.rint(ages / horizon.step))) > 1
+    return not horizon.step or len(sorted_distinct(np.rint(ages / horizon.step))) > 1
 
 
 def _minus(levels: Sequence[FeatureEntry], offset: str) -> list[FeatureEntry]:

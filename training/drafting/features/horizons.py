@@ -14,6 +14,7 @@ from tondo.features.definitions.horizon import MAX_HORIZONS, Horizon
 from tondo.features.durations import DAY, HOUR, MINUTE, Duration
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.drafting.profile.periods import (
     MEAN_MONTH,
     aligned_period,
@@ -78,7 +79,7 @@ def plan_horizon(main: MainTable, ahead: int, shortest: int) -> DraftHorizon:
 def _find_anchor(times: DraftColumn, period: int, zone: str) -> int | None:
     """Returns a time at which periods begin with their rows, unless the default ones do."""
     starts = drop_placeholder_times(times.times)
-    local = pa.array(np.unique(starts), pa.timestamp("us", zone))
+    local = pa.array(sorted_distinct(starts), pa.timestamp("us", zone))
     if period % DAY == 0:
         local = pc.floor_temporal(local, unit="day")
         phases = pc.local_timestamp(local).cast(pa.int64()).to_numpy() % period

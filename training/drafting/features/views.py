@@ -12,6 +12,7 @@ from tondo.features.definitions.views import Feature
 from tondo.features.durations import DAY, HOUR, Duration, duration
 from tondo.features.findings import Finding
 from tondo.features.language.expressions import Expr
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.drafting.features.horizons import DraftHorizon
 from tondo.training.drafting.profile.ids import is_identifier
 from tondo.training.drafting.profile.periods import time_span
@@ -108,7 +109,7 @@ def candidate_windows(times: DraftColumn) -> list[Duration]:
     Sparse data such as yearly figures gets a single window of three periods instead.
     """
     windows = [window for window in _WINDOW_SIZES if window <= max(HOUR, time_span(times) // 6)]
-    gaps = np.diff(np.unique(times.times))
+    gaps = np.diff(sorted_distinct(times.times))
     if len(gaps) and gaps.min() >= max(DAY, windows[0]):
         windows = [min(3 * (int(np.median(gaps)) // DAY + 1) * DAY, _MAX_WINDOW)]
     return [*map(Duration, windows)]

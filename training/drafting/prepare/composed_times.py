@@ -11,6 +11,7 @@ import numpy as np
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
 from tondo.features.system.clock import SystemClock
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.drafting.options.arguments import InitOptions
 from tondo.training.drafting.prepare.time_parts import (
     UNIT_COMBINATIONS,
@@ -139,7 +140,7 @@ def _is_clearly_event_time(table: Table, parts: TimeParts) -> bool:
         return False
     year, *other_parts = parts.columns.values()
     # A single imputed mean does not imply decimal years, and a "time" of 1987.3 may be seconds.
-    has_fractions = len(np.unique(table.columns[year].floats % 1)) > _MIN_DISTINCT_TIMES and (
+    has_fractions = len(sorted_distinct(table.columns[year].floats % 1)) > _MIN_DISTINCT_TIMES and (
         "year" in parts.columns or year != "time"
     )
     return bool(other_parts or parts.topic or has_fractions) or _is_panel(table, year)

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from tondo.features.durations import DAY
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.drafting.profile.measures import (
     correlation,
     count_groups,
@@ -90,7 +91,9 @@ def is_period_of(column: DraftColumn, time: DraftColumn) -> bool:
     rows = np.flatnonzero(~np.isnan(times - periods))
     if not len(rows):
         return False
-    period_length = 1.12 * np.diff(np.unique(column.times)).min()  # February is that much shorter
+    period_length = (
+        1.12 * np.diff(sorted_distinct(column.times)).min()
+    )  # February is that much shorter
     low, median, high = np.quantile((times - periods)[rows], [0.01, 0.5, 0.99])
     if high - low > period_length or abs(median) > period_length:
         return False

@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND
 from tondo.features.system.clock import SystemClock
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.drafting.tables import DraftColumn, Floats, Ints, Mask
 
 MEAN_MONTH = 1461 * int(DAY) // 48
@@ -28,7 +29,7 @@ def plausible_time_mask(times: Ints | Floats) -> Mask:
 def drop_placeholder_times(times: Ints) -> Ints:
     """Filters out placeholder timestamps such as 1900-01-01 and 9999-12-31."""
     times = times[plausible_time_mask(times)]
-    unique_times = np.unique(times)
+    unique_times = sorted_distinct(times)
     if len(unique_times) < 20 or unique_times[1] - unique_times[0] < max(
         3650 * DAY, 2 * int(np.ptp(unique_times[1:]))
     ):
@@ -60,7 +61,7 @@ def regular_step(times: DraftColumn) -> int:
 
     Calendar months, quarters and years are multiples of ``MEAN_MONTH``.
     """
-    gaps = np.diff(np.unique(drop_placeholder_times(times.times)))
+    gaps = np.diff(sorted_distinct(drop_placeholder_times(times.times)))
     if not len(gaps):
         return 0
     step = int(np.quantile(gaps, 0.5, method="lower"))

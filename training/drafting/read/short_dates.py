@@ -14,6 +14,7 @@ from tondo.features.findings import Finding
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import ColumnContext
 from tondo.features.reading.format import DATE_ORDERS, MONTH_DATES
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.drafting.profile.key_names import is_id_name
 from tondo.training.drafting.read.inferred_types import (
     MIN_PARSED_FRACTION,
@@ -178,6 +179,8 @@ def _may_be_month_and_day(strings: pa.Array, times: pa.Array) -> bool:
     """Checks whether values like Nov-25 could mean November 25 instead of November 2025."""
     if not pc.all(pc.match_substring_regex(strings, rf"\D{_DAY}$")).as_py():
         return False
-    months = np.unique(np.asarray(times.cast(pa.int64())).astype("datetime64[us]").astype("M8[M]"))
+    months = sorted_distinct(
+        np.asarray(times.cast(pa.int64())).astype("datetime64[us]").astype("M8[M]")
+    )
     span = int(np.ptp(months.astype(np.int64))) + 1
     return len(months) < max(_MIN_MONTHS, MIN_PARSED_FRACTION * span)

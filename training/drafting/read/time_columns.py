@@ -18,6 +18,7 @@ from tondo.features.reading.column import AmbiguousValue, BadColumn, ColumnConte
 from tondo.features.reading.compact_times import compact_time_mask
 from tondo.features.reading.format import DATE_ORDERS, SERIAL_DATES, TICKS_PER_SECOND
 from tondo.features.reading.names import is_named_like_an_id
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.drafting.read.inferred_types import (
     MIN_PARSED_FRACTION,
     InferredType,
@@ -247,7 +248,7 @@ def infer_numeric_time_type(
         return _ambiguous_number_type(name, "times")
     if is_time:
         return InferredType("time")
-    has_many_days = len(np.unique(times // DAY)) >= _MIN_DAYS
+    has_many_days = len(sorted_distinct(times // DAY)) >= _MIN_DAYS
     # Other numbers of eight digits are not all valid dates, and amounts are not in ascending order.
     if has_many_days and (is_compact_date or np.all(np.diff(values) >= 0)):
         return InferredType(

@@ -7,6 +7,7 @@ from functools import cached_property
 
 import numpy as np
 
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.checks.leaks import LEAK_THRESHOLD, quantile_bins
 from tondo.training.drafting.profile.measures import is_numeric, take_rows
 from tondo.training.drafting.screen.giveaway import gain, prediction_errors
@@ -48,7 +49,7 @@ class LeakageSample:
         Bins get no slope: with one, a few large rows would make an honest size look perfect.
         """
         bins = np.nan_to_num(values + 1).astype(np.int64) if is_text else quantile_bins(values)
-        if is_text and 3 * len(np.unique(bins)) > len(bins):
+        if is_text and 3 * len(sorted_distinct(bins)) > len(bins):
             bins = np.sign(bins)
         elif self.outcome.answer == "probability":  # a threshold rarely falls between two bins
             bins = 2 * bins + (values > _best_threshold(values, self.outcomes[:, 0]))

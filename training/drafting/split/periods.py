@@ -10,6 +10,7 @@ import pyarrow as pa
 from tondo.features.batch.timeline import Timeline
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND
 from tondo.features.system.clock import SystemClock
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.timestamps import FUTURE_TOLERANCE
 from tondo.training.drafting.profile.periods import drop_placeholder_times
 from tondo.training.drafting.tables import DraftColumn, Ints
@@ -35,7 +36,7 @@ def find_split_lengths(times: Ints, gap: int, warm_up: int = 0) -> SplitLengths:
 
     Training skips the first ``warm_up`` µs, if that leaves most of its period.
     """
-    distinct, last_index = np.unique(times), len(times) - 1
+    distinct, last_index = sorted_distinct(times), len(times) - 1
     # With years or months, two quantiles may fall on the same time, and leave a part without rows.
     test_index = max(int(distinct.searchsorted(times[int(_TEST_QUANTILE * last_index)])), 2)
     index = int(distinct.searchsorted(times[int(_VALIDATION_QUANTILE * last_index)]))
@@ -67,7 +68,7 @@ def has_room_for_gap(time_column: DraftColumn, outcome: Outcome, gap: int) -> bo
     """Checks whether enough training rows remain with this gap between the periods."""
 
     def training_fraction(times: Ints) -> float:
-        if len(np.unique(times)) < 3:
+        if len(sorted_distinct(times)) < 3:
             return 0.0
         lengths = find_split_lengths(times, gap)
         return float((times <= times[-1] - lengths.test - lengths.validate - 2 * gap).mean())

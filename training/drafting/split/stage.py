@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-import numpy as np
-
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.drafting.options.arguments import InitOptions
 from tondo.training.drafting.profile.measures import (
     count_groups,
@@ -69,7 +68,10 @@ def choose_split(main: MainTable, options: InitOptions) -> Split:
         ):
             return _group_split(table, subject.key)
     # Training, validation and testing each need a time of their own.
-    if main.time and len(np.unique(labeled_times(table.columns[main.time], main.outcome))) >= 3:
+    if (
+        main.time
+        and len(sorted_distinct(labeled_times(table.columns[main.time], main.outcome))) >= 3
+    ):
         return _time_split(main, options)
     if main.series:
         raise BadInput(

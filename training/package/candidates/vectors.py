@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.errors import DamagedData
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.candidates.plan import NearestPlan
 from tondo.training.package.candidates.tower import NumpyTower
@@ -61,7 +62,7 @@ class Encoder:
 
 def _stack(name: str, lists: pa.ChunkedArray) -> Floats:
     lengths = np.asarray(pc.list_value_length(lists).fill_null(0))
-    width, *others = np.unique(lengths[lengths > 0]).tolist() or [1]
+    width, *others = sorted_distinct(lengths[lengths > 0]).tolist() or [1]
     if others:
         raise DamagedData(
             f"the embeddings in {name} have different lengths: {width} and {others[-1]}",

@@ -10,6 +10,8 @@ from typing import Any
 import numpy as np
 import pandas as pd
 
+from tondo.features.values.distinct import sorted_distinct
+
 FILE, ABOUT = "estimator.joblib", "estimator.json"
 _WHOLE = ("int64", "bool")
 
@@ -46,7 +48,7 @@ def answers(estimator: Any, about: Mapping[str, Any], rows: Any) -> Any:
         return _scores(estimator, about, rows.to_numpy(object) if is_array else rows)
     # A gap turns a column of integers into floats, which must not affect the other rows.
     groups = np.unique(gaps, axis=0, return_inverse=True)[1].ravel()
-    parts = [answers(estimator, about, rows[groups == group]) for group in np.unique(groups)]
+    parts = [answers(estimator, about, rows[groups == group]) for group in sorted_distinct(groups)]
     return np.concatenate(parts)[np.argsort(np.argsort(groups, kind="stable"))]
 
 

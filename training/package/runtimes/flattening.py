@@ -10,6 +10,7 @@ import numpy as np
 import numpy.typing as npt
 from safetensors.numpy import save
 
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.package.arrays import Bools, Floats32, Ints
 from tondo.training.package.runtimes.trees import (
     CATEGORY_TABLE_PREFIX,
@@ -65,7 +66,7 @@ def _with_ranks(forest: Forest) -> tuple[Forest, dict[str, npt.NDArray[Any]]]:
     is_numeric = forest.left != LEAF
     is_numeric[[*forest.choices]] = False
     keys = rank_keys(forest.column, forest.split)
-    sorted_keys = np.unique(keys[is_numeric])
+    sorted_keys = sorted_distinct(keys[is_numeric])
     ranks = np.searchsorted(sorted_keys, keys, side="right").astype(np.float32)
     return replace(forest, split=ranks), {THRESHOLDS: sorted_keys.view(np.float64)}
 

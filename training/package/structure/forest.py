@@ -5,6 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from tondo.features.errors import DamagedData
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.package.arrays import Ints
 
 LEAF = -1
@@ -24,7 +25,7 @@ def count_reachable(left: Ints, right: Ints, roots: Ints) -> int:
     is_visited = np.zeros(len(left), dtype=bool)
     level = roots
     while level.size:
-        if is_visited[level].any() or len(np.unique(level)) < len(level):
+        if is_visited[level].any() or len(sorted_distinct(level)) < len(level):
             raise DamagedData("the model's trees have a cycle or share a node")
         is_visited[level] = True
         split_nodes = level[left[level] != LEAF]

@@ -14,6 +14,7 @@ import onnx
 from google.protobuf.message import DecodeError
 
 from tondo.features.errors import DamagedData
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.package.arrays import Ints
 from tondo.training.package.reasons import summarize_error
 from tondo.training.package.structure.forest import LEAF, check_splits, count_reachable
@@ -166,7 +167,7 @@ def _check_ensemble(attributes: Mapping[str, Any], columns: int) -> None:
     ):
         raise DamagedData("the tree ensemble's node attributes differ in length")
     keys = tree_ids * _ID_LIMIT + node_ids
-    if len(np.unique(keys)) != len(keys):
+    if len(sorted_distinct(keys)) != len(keys):
         raise DamagedData("the model's trees have duplicate nodes")
     left, right = (
         np.where(modes == b"LEAF", LEAF, _find_indexes(keys, tree_ids * _ID_LIMIT + child_ids))

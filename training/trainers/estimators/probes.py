@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.dtypes import DType
 from tondo.training.package.columns import NUMERIC_DTYPES, STRING_DTYPE
 
@@ -91,7 +92,7 @@ def _in_range_values(column: ProbedColumn, values: Any, dtype: str) -> list[floa
     known_values = [float(value) for value in column.known if not isinstance(value, str)]
     if known_values:  # add values that the model has not seen
         known_values += [max(known_values) + 1, min(known_values) + 0.5]
-    splits = np.unique(
+    splits = sorted_distinct(
         [value for value in column.thresholds if 1 / _MAX_MAGNITUDE < abs(value) < _MAX_MAGNITUDE]
     )
     splits = splits[np.linspace(0, len(splits) - 1, min(len(splits), _MAX_THRESHOLDS)).astype(int)]
@@ -109,7 +110,7 @@ def _in_range_values(column: ProbedColumn, values: Any, dtype: str) -> list[floa
 
 def _midpoints(values: Any) -> Any:
     """Returns the midpoints between a low-cardinality column's values, where trees split."""
-    levels = np.unique(values[np.isfinite(values)])
+    levels = sorted_distinct(values[np.isfinite(values)])
     midpoints = (levels[1:] + levels[:-1]) / 2 if len(levels) <= _MAX_THRESHOLDS else ()
     return np.array([float(f"{number:.12g}") for number in midpoints])
 

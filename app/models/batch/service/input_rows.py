@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 
-import numpy as np
 import pyarrow as pa
 
 from tondo.app.data.features import check_derived_table, check_table_is_whole
@@ -20,6 +19,7 @@ from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Conditi
 from tondo.features.offline.tables.added_rows import AddedRows, snapshot_rows
 from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.values import time_ranges
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.naming import did_you_mean
 from tondo.features.values.time_ranges import END, START, Ranges, TimeRange
 
@@ -121,5 +121,5 @@ def days_of(columns: Iterable[pa.ChunkedArray]) -> Ranges:
     for column in columns:
         if column.null_count:
             return ((START, END),)
-        days.update(np.unique(to_micros_array(column) // DAY).tolist())
+        days.update(sorted_distinct(to_micros_array(column) // DAY).tolist())
     return time_ranges.merge((day * DAY, (day + 1) * DAY) for day in days)

@@ -17,6 +17,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import DamagedData
 from tondo.features.findings import Finding
 from tondo.features.language.expressions import col
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.gpus import without_train_resources
 from tondo.training.definition.metrics import not_loaded
@@ -129,7 +130,7 @@ def _import_step(
 
     labels = np.concatenate([split.label for split in dataset.splits().values()])
     if dataset.answer.kind == "probability" and not np.isin(labels, (0, 1)).all():
-        raise invalid_label_error(context.model, np.unique(labels).tolist())
+        raise invalid_label_error(context.model, sorted_distinct(labels).tolist())
     return import_model_file(file, dataset, options)
 
 

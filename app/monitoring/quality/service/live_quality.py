@@ -40,6 +40,7 @@ from tondo.features.definitions.library import resolve
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.values.distinct import sorted_distinct
 from tondo.serving.monitoring.quality_sample import (
     Stratum,
     StratumCount,
@@ -190,7 +191,7 @@ def known_outcomes(
     """Yields each version's output type, row indices and outcomes for the labeled log rows."""
     labels, has_label = outcomes.labels, outcomes.is_known
     versions = log.column("version").to_numpy()
-    for version in np.unique(versions).tolist():
+    for version in sorted_distinct(versions).tolist():
         output_type = _output_type(platform, model, version)
         indices = np.flatnonzero(has_label & (versions == version))
         if output_type is not None and len(indices):

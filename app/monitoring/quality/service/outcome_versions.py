@@ -17,6 +17,7 @@ from tondo.app.models.runs import SERVED_FEATURES_FILE
 from tondo.app.monitoring.quality.service.logged_outcomes import LoggedOutcomes, concat_outcomes
 from tondo.app.monitoring.quality.service.outcomes import join_outcomes, request_rows
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.dtypes import DType
 from tondo.features.values.frozen import FrozenMap
 from tondo.training.canvas import CanvasModel
@@ -74,7 +75,7 @@ def log_outcomes(
     versions = log["version"].to_numpy()
     groups: dict[frozenset[tuple[str, str]], tuple[ServicePlan, list[int]]] = {}
     with platform.gallery() as gallery:
-        for version in np.unique(versions).tolist():
+        for version in sorted_distinct(versions).tolist():
             stored = load_version_plan(platform.artifacts(), gallery, (model.family, version))
             served = stored or plan
             if ids:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 import numpy as np
 
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.package import Package
 from tondo.training.package.answer import Answer
 from tondo.training.scoring.metrics import MetricFunction, Outcomes
@@ -18,7 +19,7 @@ RETURNED_ITEMS_NOTE = (
 
 def _hit_rate(rows: Outcomes, answer: Answer) -> float:
     assert rows.group is not None
-    return len(np.unique(rows.group[rows.label > 0])) / len(np.unique(rows.group))
+    return len(sorted_distinct(rows.group[rows.label > 0])) / len(sorted_distinct(rows.group))
 
 
 RETURNED_ITEM_METRICS: Mapping[str, MetricFunction] = {

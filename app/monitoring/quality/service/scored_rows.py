@@ -20,6 +20,7 @@ from tondo.features.offline.lake import Condition
 from tondo.features.offline.log_sample import sample_log
 from tondo.features.offline.shuffle.row_sample import RowSample
 from tondo.features.offline.tables.lake_events import LakeEvents
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.dtypes import DType
 from tondo.serving.batch import FAMILY_COLUMN, VERSION_COLUMN, rows_after
 from tondo.serving.monitoring.quality_sample import (
@@ -99,7 +100,7 @@ def sample_as_log(
         names, start = [*dict.fromkeys([VERSION_COLUMN, table.time_column, *columns])], 0
         for rows in events.pieces(snapshot, names, where):
             versions, is_unseen = rows[VERSION_COLUMN].to_numpy(), np.zeros(len(rows), np.bool_)
-            for version in np.unique(versions).tolist():
+            for version in sorted_distinct(versions).tolist():
                 if version not in cutoffs:
                     cutoffs[version] = _learned_until(platform, table.family, version)
                 is_later = rows_after(rows[table.time_column], cutoffs[version] - 1)

@@ -32,6 +32,7 @@ from tondo.app.serving.deployments.policy.rollout import MIN_OUTCOMES, has_error
 from tondo.app.serving.deployments.results import RolloutOutcomes
 from tondo.features.batch.queries import Ints
 from tondo.features.definitions.library import resolve
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.canvas import CanvasModel
 from tondo.training.package.arrays import Floats
 
@@ -119,7 +120,7 @@ def _compare_versions(
         "worse": _describe_regression(new, current, tolerance),
         "lacks": "",
     }
-    unit_count = min(len(np.unique(errors.units)) for errors in (new, current))
+    unit_count = min(len(sorted_distinct(errors.units)) for errors in (new, current))
     if unit_count < MIN_OUTCOMES <= min(len(new.ids), len(current.ids)):
         result["lacks"] = (
             f"repeated predictions count once, which leaves {unit_count} independent outcomes "

@@ -10,6 +10,7 @@ import numpy as np
 from tondo.app.catalog.specs import ExperimentSpec, MetricSpec
 from tondo.app.serving.experiments.results import ArmComparison, ArmVerdict
 from tondo.app.serving.experiments.service.measures import UnitValues
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.comparison.sequential import (
     Effect,
     Ints,
@@ -129,7 +130,7 @@ def effect_timeline(
     if not len(times):
         return []
     points = []
-    for timestamp in np.unique(
+    for timestamp in sorted_distinct(
         np.linspace(times.min(), times.max(), _TIMELINE_POINTS).astype(np.int64)
     ):
         effect = _estimate_effect(pair.until(int(timestamp)), spec.shadow)

@@ -32,6 +32,7 @@ from tondo.app.serving.experiments.service.outcome_metrics import OutcomeMetrics
 from tondo.app.serving.experiments.service.study import ExperimentStudy, load_study
 from tondo.app.times import format_time
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.comparison.sequential import (
     SAMPLE_RATIO_ALPHA,
     Ints,
@@ -106,7 +107,7 @@ def _summarize_arms(
     version = np.asarray(exposures.column("version"), dtype=np.int64)
     fractions = study.course.split_history(study.spec)[-1][1]
     for index, (arm, fraction) in enumerate(zip(study.spec.arms, fractions, strict=True)):
-        versions = np.unique(version[exposures.arm == index]).tolist()
+        versions = sorted_distinct(version[exposures.arm == index]).tolist()
         yield {
             "arm": arm.name,
             "versions": versions,

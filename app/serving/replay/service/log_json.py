@@ -23,6 +23,7 @@ from tondo.features.online.recomputing.positions import (
     REQUEST_TIME_COLUMN,
     Positions,
 )
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.dtypes import DType, to_arrow
 
 _INTEGER = re.compile(rb"(?<=[:,\[ ])(-?)(\d+)(?=[,\]}])")
@@ -94,7 +95,7 @@ def _group_by_layout(texts: pa.StringArray) -> Iterator[tuple[Ints, Any, list[In
     rows, its document with every integer replaced by an index, and the integers at each index.
     """
     lengths = pc.binary_length(texts).to_numpy()
-    for length in np.unique(lengths).tolist():
+    for length in sorted_distinct(lengths).tolist():
         rows = np.flatnonzero(lengths == length)
         content = _concatenated(texts if len(rows) == len(texts) else texts.take(rows))
         characters = np.frombuffer(content, np.uint8).reshape(-1, length)
