@@ -90,4 +90,5 @@ def _sample_non_null_rows(rows: Matrix, index: int) -> Matrix:
     distinct_rows = valid_rows[
         np.unique(values[valid_rows], return_index=True)[1][:_MAX_DISTINCT_VALUES]
     ]
-    return rows[sorted_distinct(valid_rows[:: 1 + len(valid_rows) // _SAMPLE_ROWS], distinct_rows)]
+    sampled_rows = valid_rows[:: 1 + len(valid_rows) // _SAMPLE_ROWS]
+    return rows.take(sorted_distinct(sampled_rows, distinct_rows), axis=0)
