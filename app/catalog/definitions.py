@@ -61,6 +61,14 @@ def build_library(resources: Iterable[Resource], replaced: Iterable[Resource] = 
     return Library.from_definitions(extract_definitions(resources), extract_views(replaced))
 
 
+def build_unchecked_library(resources: Iterable[Resource], replaced: Iterable[Resource]) -> Library:
+    """Like ``build_library``, for resources whose services were resolved when they were applied."""
+    library = Library()
+    library.remember(*extract_views(replaced))
+    library.add(*extract_definitions(resources))
+    return library
+
+
 def extract_views(resources: Iterable[Resource]) -> list[FeatureView]:
     """Extracts the feature views from ``resources``, preserving order."""
     definitions = (r.definition for r in resources if r.kind == "FeatureView")

@@ -42,6 +42,7 @@ from tondo.features.definitions.views import (
     RequestView,
     ServiceMember,
     ViewRole,
+    with_alias,
 )
 from tondo.features.language.derivation import feature_references, rename_refs
 from tondo.features.values.naming import did_you_mean, short_name
@@ -175,7 +176,7 @@ class Names:
 def project_qualified_views(resources: Iterable[Resource]) -> list[FeatureView]:
     """Returns the feature views under their cross-project names, ``project/view``."""
     return [
-        replace(view, name=f"{project_prefix(resource.project)}/{short_name(view.name)}")
+        with_alias(view, f"{project_prefix(resource.project)}/{short_name(view.name)}")
         for resource in resources
         if resource.project and isinstance(view := resource.definition, FeatureView)
     ]
@@ -260,6 +261,12 @@ def _rename_key_refs(member: ServiceMember, names: Mapping[str, str]) -> Service
         return member
     keys = {name: rename_refs(expr, names) for name, expr in key_expressions(member.key).items()}
     return replace(member, key={**member.key, **keys})
+
+
+def _with_parts(definition: Any, **parts: Any) -> Any:
+    """Like ``replace``, but keeps an unchanged definition, since a new one is checked again."""
+    is_same = all(getattr(definition, name) == part for name, part in parts.items())
+    return definition if is_same else replace(definition, **parts)
 
 
 def _split_version(reference: str) -> tuple[str, str]:
@@ -411,7 +418,7 @@ class _ResourceRenamer:
     def _rename_nested(self, definition: Any) -> Any:
         """Returns a definition with stored names, including in nested definitions."""
         if isinstance(definition, Entity):
-            return replace(definition, name=self._definition_name("Entity", definition.name))
+            return _with_parts(definition, name=self._definition_name("Entity", definition.name))
         if isinstance(definition, Source):
             return self._rename_source(definition)
         if isinstance(definition, FeatureView):
@@ -419,14 +426,14 @@ class _ResourceRenamer:
                 self._rename_nested(definition.entity),
                 self._rename_nested(definition.source),
             )
-            return replace(
+            return _with_parts(
                 definition,
                 name=self._definition_name(VIEW, definition.name),
                 entity=entity,
                 source=source,
             )
         if isinstance(definition, ViewRole):
-            return replace(definition, view=self._rename_nested(definition.view))
+            return _with_parts(definition, view=self._rename_nested(definition.view))
         if isinstance(definition, RequestView):
             feature_refs = (
                 feature_ref
@@ -446,10 +453,10 @@ class _ResourceRenamer:
             )
         if isinstance(definition, FeatureService):
             names = {ref: self._resolve_feature(ref) for ref in definition.key_references}
-            views = [
+            views = tuple(
                 _rename_key_refs(self._rename_nested(each), names) for each in definition.views
-            ]
-            return replace(
+            )
+            return _with_parts(
                 definition,
                 name=self._definition_name("FeatureService", definition.name),
                 views=views,

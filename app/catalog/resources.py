@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Any
 
 import yaml
@@ -18,7 +18,7 @@ from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.row_values import redact_row_values
 from tondo.features.definitions.comparison import semantic_data
 from tondo.features.definitions.decoding import from_data
-from tondo.features.definitions.fingerprint import fingerprint_of
+from tondo.features.definitions.fingerprint import Computed, fingerprint_of
 from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import Definition, FeatureService, FeatureView, RequestView
@@ -39,6 +39,7 @@ YAML_KINDS = (
 )
 _YAML_KINDS_HINT = f"Use one of these kinds: {', '.join(YAML_KINDS)}."
 _NAME_PATTERN = re.compile(r"[A-Za-z0-9]([A-Za-z0-9_.-]*[A-Za-z0-9])?")
+_SHARED_FORMS = ("derived_source", "keyed_view", "source", "view")
 _TOP_LEVEL_FIELDS = frozenset({"apiVersion", "kind", "metadata", "spec"})
 _METADATA_FIELDS = frozenset({"name", "owner", "description", "labels", "project"})
 _PLATFORM_METADATA = frozenset(
@@ -78,7 +79,11 @@ class Resource(_ParsedOnce):
     @property
     def definition(self) -> Definition | None:
         """The parsed feature definition, or None for other resource kinds."""
-        parsed: Definition | None = getattr(self, "_parsed", None)
+        parsed = self._parse()
+        return None if parsed is None else parsed.definition
+
+    def _parse(self) -> _Parsed | None:
+        parsed: _Parsed | None = getattr(self, "_parsed", None)
         if parsed is None and self.kind in DEFINITIONS and (data := self.spec.get("definition")):
             parsed = _parse_definition(_DefinitionData(repr(data), data))
             object.__setattr__(self, "_parsed", parsed)
@@ -87,10 +92,13 @@ class Resource(_ParsedOnce):
     @property
     def fingerprint(self) -> str:
         """A 12-digit hex hash of the resource's spec, ignoring metadata."""
-        return fingerprint_of(self.definition or dict(self.spec))
+        parsed = self._parse()
+        return fingerprint_of(dict(self.spec)) if parsed is None else parsed.fingerprint
 
     def is_equivalent_to(self, other: Resource) -> bool:
         """Whether the two resources are equivalent, ignoring metadata."""
+        if (parsed := self._parse()) is not None and parsed is other._parse():
+            return True
         return self._semantic_key() == other._semantic_key()
 
     def is_identical_to(self, other: Resource) -> bool:
@@ -197,11 +205,31 @@ class _DefinitionData:
     data: Any = field(compare=False)
 
 
+@dataclass(frozen=True)
+class _Parsed:
+    definition: Definition
+
+    @cached_property
+    def fingerprint(self) -> str:
+        definition = self.definition
+        return (
+            definition.fingerprint
+            if isinstance(definition, Computed)
+            else fingerprint_of(definition)
+        )
+
+
 @lru_cache(maxsize=8_192)
-def _parse_definition(key: _DefinitionData) -> Definition:
+def _parse_definition(key: _DefinitionData) -> _Parsed:
     """Parses a definition. Cached because validation is slow and planning repeats it often."""
-    definition: Definition = from_data(key.data)
-    return definition
+    return _Parsed(from_data(key.data, _parse_part))
+
+
+def _parse_part(data: Any) -> Any:
+    """Shares the views and sources inside a definition with their own resources."""
+    if isinstance(data, dict) and data.get("is") in _SHARED_FORMS:
+        return _parse_definition(_DefinitionData(repr(data), data)).definition
+    return from_data(data, _parse_part)
 
 
 def resource_from_definition(definition: Definition, origin: str = "") -> Resource:

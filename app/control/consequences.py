@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
 
@@ -48,6 +48,7 @@ class ImpactAnalyzer:
     library: Library
     hidden: Collection[str] = ()
     old_library: Callable[[], Library] = Library
+    _changed_services: dict[str, bool] = field(default_factory=dict, init=False)
 
     def describe_create(self, resource: Resource) -> tuple[str, ...]:
         """Returns the notes and follow-up steps for a new resource."""
@@ -181,6 +182,11 @@ class ImpactAnalyzer:
             yield f"{subject} using the old definition, {self._old_definition_note(old_resource)}"
 
     def _changes_values(self, service: str) -> bool:
+        if service not in self._changed_services:  # each of its changed views asks
+            self._changed_services[service] = self._compare_meanings(service)
+        return self._changed_services[service]
+
+    def _compare_meanings(self, service: str) -> bool:
         try:
             return bool(
                 service_meaning(self.old_library(), service)

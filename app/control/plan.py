@@ -11,7 +11,7 @@ from tondo.app.catalog.automation_rights import check_stored_automation
 from tondo.app.catalog.chains import check_chains
 from tondo.app.catalog.changes import CREATE, DELETE, MEANING, TEXT, UNCHANGED, Delete, Put
 from tondo.app.catalog.default_slo import with_default_slo
-from tondo.app.catalog.definitions import build_library
+from tondo.app.catalog.definitions import build_library, build_unchecked_library
 from tondo.app.catalog.dependents import find_dependencies, find_dependents
 from tondo.app.catalog.derivations import check_refresh_schedules
 from tondo.app.catalog.experiment_status import has_stopped
@@ -131,7 +131,7 @@ def plan(
     library = _check_change(
         current, desired_by_address, deleted_by_address, new_resources, replaced, hidden_addresses
     )
-    old_library = cache(lambda: build_library(old_resources, replaced))
+    old_library = cache(lambda: build_unchecked_library(old_resources, replaced))
     consequences = ImpactAnalyzer(
         new_resources, sizes or {}, library, hidden_addresses, old_library
     )

@@ -37,8 +37,11 @@ _DURATION_FIELDS = frozenset(
 """Fields stored as µs. They are restored as durations, since a bare number would be rejected."""
 
 
-def from_data(data: Any) -> Any:
-    """Deserializes the output of ``to_data``. Raises DamagedData for any other data."""
+def from_data(data: Any, decode_part: Callable[[Any], Any] | None = None) -> Any:
+    """Deserializes the output of ``to_data``. Raises DamagedData for any other data.
+
+    ``decode_part`` takes this function's place for the nested data.
+    """
     if not isinstance(data, Mapping):
         return data
     try:
@@ -48,7 +51,7 @@ def from_data(data: Any) -> Any:
         }  # old data lacks some
         return make(
             **{
-                name: _decode_field(name, field_data, form)
+                name: _decode_field(name, field_data, form, decode_part or from_data)
                 for name, field_data in field_values.items()
             }
         )
@@ -56,17 +59,17 @@ def from_data(data: Any) -> Any:
         raise DamagedData(f"cannot deserialize the stored definition: {error}") from error
 
 
-def _decode_field(field: str, data: Any, form: StoredForm) -> Any:
+def _decode_field(field: str, data: Any, form: StoredForm, decode: Callable[[Any], Any]) -> Any:
     if field in ("value", "default"):
         return _decode_scalar(data)
     if field in _DURATION_FIELDS and type(data) is int and form.name != "plan":
         return Duration(data)
     if field in form.maps and data is not None:
-        convert = _decode_scalar if field in SCALAR_MAP_FIELDS else from_data
+        convert = _decode_scalar if field in SCALAR_MAP_FIELDS else decode
         return {name: convert(entry) for name, entry in data}
     if isinstance(data, list):
-        return tuple(_decode_field("", entry, form) for entry in data)
-    return from_data(data)
+        return tuple(_decode_field("", entry, form, decode) for entry in data)
+    return decode(data)
 
 
 def _decode_scalar(value: Any) -> Any:

@@ -324,7 +324,8 @@ def _select_features(plan: ServicePlan, refs: Collection[str]) -> ServicePlan:
             for _, expr in request_plans[0].derived
             for dependency in feature_references(expr)
         }
-    views = [_prune_view(view, required_refs) for view in plan.views]
+    roles = {ref.partition(":")[0] for ref in required_refs}
+    views = [_prune_view(view, required_refs) for view in plan.views if view.role in roles]
     dependency = tuple(view for view in views if view.features)
     keys = {name for view in dependency for name in view.key_columns}
     return replace(

@@ -6,6 +6,7 @@ Definitions compute nothing when created. Invalid arguments raise DefinitionErro
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from copy import copy
 from dataclasses import KW_ONLY, dataclass, field, replace
 from itertools import chain
 from typing import Any, get_args
@@ -97,6 +98,7 @@ class FeatureView(Computed, Joinable, SuggestsAttributes):
     deprecated: str = ""
     key: KeyMapping = field(default_factory=FrozenMap)
     _flat_features: Mapping[str, Feature] = field(init=False, repr=False, compare=False)
+    _dtypes: Mapping[str, DType] | None = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         validate_name("feature view", self.name)
@@ -133,7 +135,9 @@ class FeatureView(Computed, Joinable, SuggestsAttributes):
         record_creation(self)
 
     def _set_features(self, features: Mapping[str, Feature]) -> None:
-        set_fields(self, features=FrozenMap(features), _flat_features=flatten(features))
+        set_fields(
+            self, features=FrozenMap(features), _flat_features=flatten(features), _dtypes=None
+        )
 
     def _check_feature(self, name: str, feature: Feature) -> None:
         if isinstance(feature, Aggregation):
@@ -206,6 +210,11 @@ class FeatureView(Computed, Joinable, SuggestsAttributes):
 
     def all_dtypes(self) -> dict[str, DType]:
         """Infers the types of the features, and of the aggregations inside their expressions."""
+        if (dtypes := self._dtypes) is None:
+            set_fields(self, _dtypes=(dtypes := self._infer_dtypes()))
+        return dict(dtypes)
+
+    def _infer_dtypes(self) -> dict[str, DType]:
         columns = self.source.view_columns
         self._check_keys(columns)
         dtypes = {}
@@ -304,6 +313,13 @@ class FeatureView(Computed, Joinable, SuggestsAttributes):
     def hashed_data(self) -> Any:
         """Omits the source columns that the view does not read, so that adding one is no change."""
         return _with_sorted_features(self) | {"source": hashed_source(self)}
+
+
+def with_alias(view: FeatureView, name: str) -> FeatureView:
+    """Like ``replace(view, name=name)``, but without checking every feature again."""
+    validate_name("feature view", name)
+    set_fields(alias := copy(view), name=name)
+    return alias
 
 
 def with_features(view: FeatureView, features: Collection[str]) -> FeatureView:

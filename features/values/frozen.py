@@ -50,6 +50,8 @@ class ByValue:
     __slots__ = ()
 
     def __eq__(self, other: object) -> bool:
+        if self is other:
+            return True
         # By name, like the key: a public class equals the plain one that it extends.
         is_same_kind = isinstance(other, ByValue) and type(self).__name__ == type(other).__name__
         return is_same_kind and structural_key(self) == structural_key(other)

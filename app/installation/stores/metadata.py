@@ -134,10 +134,14 @@ class MetadataStores(Installation):
     def all_view_versions(self) -> list[FeatureView]:
         """Returns every view version ever applied, plus the ``project/view`` aliases."""
         with self.catalog() as catalog:
-            current_views = catalog.resources("FeatureView")
-            return extract_views(
-                [*catalog.replaced("FeatureView"), *current_views]
-            ) + project_qualified_views(current_views)
+            return [*catalog.reuse(["FeatureView"], _list_view_versions)]
+
+
+def _list_view_versions(catalog: Catalog) -> list[FeatureView]:
+    views = catalog.resources("FeatureView")
+    return extract_views([*catalog.replaced("FeatureView"), *views]) + project_qualified_views(
+        views
+    )
 
 
 def _index_names(

@@ -7,7 +7,9 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 
-from tondo.app.catalog.definitions import extract_definitions, extract_views
+from tondo.app.catalog.definitions import (
+    build_unchecked_library,
+)
 from tondo.app.catalog.dependents import direct_dependencies
 from tondo.app.catalog.deployment_status import progress_from_status
 from tondo.app.catalog.resources import Resource, resource_from_definition
@@ -44,9 +46,7 @@ def open_applied_index(platform: MetadataAndLake) -> Iterator[DiscoveryContext]:
 
         def load_resources(addresses: Collection[str]) -> tuple[Sequence[Resource], Library]:
             resources = _load_with_dependencies(catalog, addresses)
-            library = Library()
-            library.remember(*extract_views(catalog.replaced("FeatureView")))
-            library.add(*extract_definitions(resources.values()))
+            library = build_unchecked_library(resources.values(), catalog.replaced("FeatureView"))
             typed_library = platform.with_table_schemas(library)
             return [resources[address] for address in addresses], typed_library
 
