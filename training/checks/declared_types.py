@@ -91,4 +91,5 @@ def _sample_non_null_rows(rows: Matrix, index: int) -> Matrix:
         np.unique(values[valid_rows], return_index=True)[1][:_MAX_DISTINCT_VALUES]
     ]
     sampled_rows = valid_rows[:: 1 + len(valid_rows) // _SAMPLE_ROWS]
-    return rows.take(sorted_distinct(sampled_rows, distinct_rows), axis=0)
+    sample: Matrix = rows[sorted_distinct(sampled_rows, distinct_rows)]
+    return sample
