@@ -67,7 +67,7 @@ def _format_read_load_rows(workload: Workload, plan: CapacityEstimate) -> list[l
         ["replica caches", f"{1 - redis.missing:.1%}", _UNKNOWN_PLACEHOLDER],
         ["Redis", f"{redis.missing - cassandra.missing:.1%}", f"{rate * redis.read_by:,.0f}"],
     ]
-    if any(group.kind == "cassandra" for group in plan.nodes):
+    if plan.has_cassandra:
         rows.append(["Cassandra", f"{cassandra.missing:.1%}", f"{rate * cassandra.read_by:,.0f}"])
     return rows
 

@@ -24,8 +24,9 @@ from tondo.app.cluster.capacity.service.nodes import (
     size_serving_nodes,
 )
 from tondo.app.cluster.capacity.service.prices import Prices
-from tondo.app.cluster.capacity.service.serving import ReplicaEstimate, Store, plan_replicas
+from tondo.app.cluster.capacity.service.serving import ReplicaEstimate, plan_replicas
 from tondo.app.installation.settings import ServingSettings, Settings
+from tondo.features.online.backends import ONLINE_STORES
 from tondo.serving.capacity.caches import PopularityDistribution
 
 _MAX_RAY_NODES = 2_000
@@ -44,6 +45,7 @@ class CapacityEstimate:
     retention period. Unknown prices are None.
     """
 
+    has_cassandra: bool
     replicas: ReplicaEstimate
     materialization: MaterializationEstimate
     nodes: Sequence[NodeGroup]
@@ -68,12 +70,14 @@ def plan_capacity(
 
     Several machines cannot share the embedded store, so its plan has Cassandra.
     """
-    store: Store = "redis" if settings.online.store == "redis" else "cassandra"
+    has_cassandra = not ONLINE_STORES[settings.online.store].lends_redis
     popularity = PopularityDistribution.zipf(workload.entities, workload.exponent)
-    replicas = plan_replicas(workload, popularity, benchmarks, settings.serving.model_bytes, store)
+    replicas = plan_replicas(
+        workload, popularity, benchmarks, settings.serving.model_bytes, has_cassandra
+    )
     loads = plan_materialization(workload, benchmarks)
     serving_group = size_serving_nodes(workload, replicas, benchmarks, prices, settings, loads.cpus)
-    if store == "redis":
+    if not has_cassandra:
         store_groups = [
             size_redis_nodes(workload, replicas, benchmarks, prices, loads.writes_per_s)
         ]
@@ -99,6 +103,7 @@ def plan_capacity(
     )
     price = prices.storage_gb_month
     return CapacityEstimate(
+        has_cassandra=has_cassandra,
         replicas=replicas,
         materialization=loads,
         nodes=nodes,
@@ -106,7 +111,7 @@ def plan_capacity(
         storage_bytes=storage_bytes,
         storage_monthly=None if price is None else storage_bytes / GB * price,
         limits=_find_bottlenecks(
-            workload, replicas, loads, serving_group, benchmarks, settings.serving, store
+            workload, replicas, loads, serving_group, benchmarks, settings.serving, has_cassandra
         ),
         measured=sorted(benchmarks.used.values(), key=lambda measurement: measurement.name),
     )
@@ -119,7 +124,7 @@ def _find_bottlenecks(
     nodes: NodeGroup,
     benchmarks: Measurements,
     settings: ServingSettings,
-    store: Store,
+    has_cassandra: bool,
 ) -> list[Bottleneck]:
     """Returns the bottlenecks, highest utilization first."""
     rate, port_count = (
@@ -127,11 +132,8 @@ def _find_bottlenecks(
         settings.last_replica_port - settings.first_replica_port,
     )
     writer_load = prediction_writer_cpus(workload, benchmarks) / (nodes.number - nodes.spare)
-    redis_part, redis_setting = (
-        ("the online store", "redis_url")
-        if store == "redis"
-        else ("the shared cache", "cache_redis_url")
-    )
+    redis_part = "the shared cache" if has_cassandra else "the online store"
+    redis_setting = "cache_redis_url" if has_cassandra else "redis_url"
     bottlenecks = [
         Bottleneck(
             "the prediction writer", writer_load,

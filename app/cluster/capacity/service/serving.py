@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import Literal
 
 from tondo.app.cluster.capacity.results import Workload
 from tondo.app.cluster.capacity.service.measurements import STEADY_SHARE, Measurements
@@ -18,8 +17,6 @@ REPLICA_CACHE_TTL_S, SHARED_CACHE_TTL_S = 60.0, 300.0
 _MIN_VIEWS, _MAX_VIEWS = 1, 5
 """The number of views per request in the online store benchmarks."""
 _MAX_ITERATIONS = 100
-
-Store = Literal["cassandra", "redis"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +55,7 @@ def plan_replicas(
     popularity: PopularityDistribution,
     benchmarks: Measurements,
     model_bytes: int,
-    store: Store,
+    has_cassandra: bool,
 ) -> ReplicaEstimate:
     """Finds the fewest replicas that meet the latency limits and the autoscaler's target.
 
@@ -69,7 +66,7 @@ def plan_replicas(
     base_cpu_us, replica_count = _prediction_cpu_us(workload, benchmarks), min_replicas
     load = min(TARGET_LOAD, benchmarks[STEADY_SHARE])
     for _ in range(_MAX_ITERATIONS):
-        reads = plan_reads(workload, popularity, benchmarks, replica_count, store)
+        reads = plan_reads(workload, popularity, benchmarks, replica_count, has_cassandra)
         cpu_us = base_cpu_us + reads.redis.client_us + reads.cassandra.client_us
         required_count = max(
             min_replicas, math.ceil(workload.predictions_per_s * cpu_us / 1e6 / load)
@@ -98,14 +95,14 @@ def plan_reads(
     popularity: PopularityDistribution,
     benchmarks: Measurements,
     replicas: float,
-    store: Store,
+    has_cassandra: bool,
 ) -> ReadLoad:
     """Estimates the reads of so many replicas. Only Cassandra has a shared cache."""
     rate, total_hit_rate = workload.predictions_per_s, workload.hit_rate
     if total_hit_rate is None:
         total_hit_rate = popularity.hit_rate(rate, SHARED_CACHE_TTL_S)
     local_hit_rate = min(total_hit_rate, popularity.hit_rate(rate / replicas, REPLICA_CACHE_TTL_S))
-    if store == "redis":
+    if not has_cassandra:
         redis = _estimate_tier("online-store.redis", workload.views, 1 - local_hit_rate, benchmarks)
         return ReadLoad(redis, cassandra=TierLoad(0.0, 0.0, 0.0, 0.0))
     return ReadLoad(

@@ -60,7 +60,7 @@ def test_reads_are_as_in_a_simulation(views: int, replicas: int) -> None:
         PopularityDistribution.zipf(ENTITIES, LOAD.exponent),
         load_measurements(),
         replicas,
-        "cassandra",
+        has_cassandra=True,
     )
     beyond, stored = played(views, replicas)
     assert found.redis.read_by == pytest.approx(beyond, rel=0.05)
