@@ -90,7 +90,7 @@ def test_the_plan_is_for_the_configured_store(tondo, monkeypatch):
     primaries = math.ceil(redis.bytes / 2 / (load_prices().nodes["redis"].memory_gb * 1e9))
     assert (redis.kind, redis.number, redis.spare) == ("redis", 2 * primaries, primaries)
     assert number(plan(entities=10**4, predictions_per_s=10**7), "redis") > 2
-    assert "cassandra" not in tondo("capacity", "--predictions-per-s", "20000").stdout.lower()
+    assert "cassandra" not in tondo("capacity", "--predictions-per-s", "20000").out.lower()
 
 
 def test_stream_workers_are_sized_from_the_rate_with_many_entities(tmp_path: Path) -> None:
