@@ -143,6 +143,14 @@ def tondo_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return home
 
 
+@pytest.fixture(autouse=True, scope="session")
+def _ray_token():
+    """Ray's clients need one even for a stand-in dashboard, and a new machine has none."""
+    from tondo.features.system.ray_token import ensure_private_token
+
+    ensure_private_token()
+
+
 @pytest.fixture(autouse=True)
 def _repeated_findings(monkeypatch: pytest.MonkeyPatch) -> None:
     """Commands in this process print a finding each time, so that tests see which ones have it."""
