@@ -5,12 +5,13 @@ from __future__ import annotations
 import atexit
 import os
 from functools import cache
-from ssl import SSLContext
 from typing import TYPE_CHECKING
 
 from tondo.app.access.json_requests import default_ssl_context
 
 if TYPE_CHECKING:
+    from ssl import SSLContext
+
     import httpx
 
 _IDLE_S = 3.0

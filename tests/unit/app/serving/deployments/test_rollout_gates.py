@@ -15,6 +15,7 @@ from tests.support.app.installation import wait_until
 from tondo.app.catalog.deployment_status import ReplicaModelReport, ReplicaReports
 from tondo.app.cluster.lifecycle.service.loop.world import MemoryClusterRuntime
 from tondo.features.durations import HOUR
+from tondo.features.online.blocks import ServedBlock
 from tondo.serving.models.desired import DesiredState
 
 ROLLOUT = {"shadow": "1h", "steps": [25, 100], "every": "1h", "min_requests": 20}
@@ -46,7 +47,7 @@ def varied(reader: Any, rows: Sequence[Any], q: Sequence[int]) -> list[Any]:
     """The features of each customer, whose first one says who it is."""
     served = reader.served
     first = [int(row["carrier"][1:]) % 10 / 10 for row in rows]
-    return [replace(served, values=[each, *served.values[1:]]) for each in first]
+    return ServedBlock.from_rows([replace(served, values=[x, *served.values[1:]]) for x in first])
 
 
 class Live(ControlBench):
