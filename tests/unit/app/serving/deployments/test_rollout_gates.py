@@ -43,7 +43,7 @@ class Replicas(MemoryClusterRuntime):
             each.replica.set_models(state)
 
 
-def varied(reader: Any, rows: Sequence[Any], q: Sequence[int]) -> list[Any]:
+def varied(reader: Any, rows: Sequence[Any], q: Sequence[int]) -> ServedBlock:
     """The features of each customer, whose first one says who it is."""
     served = reader.served
     first = [int(row["carrier"][1:]) % 10 / 10 for row in rows]
