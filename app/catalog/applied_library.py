@@ -60,12 +60,12 @@ class AppliedLibrary(Library):
         self._applied = catalog.reuse([*DEFINITIONS], _Applied)
         self._read_schemas = read_schemas
         self._schemas: dict[str, Mapping[str, DType] | None] = {}
-        self._found: _Definitions = {}
+        self._looked_up: _Definitions = {}
 
     @cached_property
     def _definitions(self) -> _Definitions:  # type: ignore[override]
         schemas = self._schemas_of(self._applied.definitions.values())
-        return self._applied.with_schemas(schemas) | self._found
+        return self._applied.with_schemas(schemas) | self._looked_up
 
     @cached_property
     def _previous_views(self) -> list[FeatureView]:  # type: ignore[override]
@@ -73,12 +73,12 @@ class AppliedLibrary(Library):
 
     def _find(self, name: str, *kinds: type) -> Definition | None:
         for key in () if "_definitions" in vars(self) else ((kind, name) for kind in kinds):
-            if key in self._found:
-                return self._found[key]
-            if (resource := self._applied.resources.get(key)) and (found := resource.definition):
-                schemas = self._schemas_of(_with_nested(found))
-                return self._found.setdefault(
-                    key, with_schema(found, schemas) if schemas else found
+            if key in self._looked_up:
+                return self._looked_up[key]
+            if (resource := self._applied.resources.get(key)) and (parsed := resource.definition):
+                schemas = self._schemas_of(_with_nested(parsed))
+                return self._looked_up.setdefault(
+                    key, with_schema(parsed, schemas) if schemas else parsed
                 )
         return super()._find(name, *kinds)  # it may exist only inside another definition
 

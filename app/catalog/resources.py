@@ -49,7 +49,7 @@ _PLATFORM_METADATA = frozenset(
 
 
 class _ParsedOnce:
-    """Room for a resource's parsed definition, which is no field to compare, copy or store."""
+    """A slot for the parsed definition. Unlike a field, it is not compared, copied or stored."""
 
     __slots__ = ("_parsed",)
 

@@ -168,8 +168,8 @@ class Library:
         return [view for version, view in previous_views.items() if version not in current_versions]
 
     def _find(self, name: str, *kinds: type) -> Definition | None:
-        found = (self._definitions.get((kind, name)) for kind in kinds)
-        return next((each for each in found if each is not None), None)
+        candidates = (self._definitions.get((kind, name)) for kind in kinds)
+        return next((each for each in candidates if each is not None), None)
 
     def _get[Kind: (Entity, Source, FeatureView, RequestView, FeatureService)](
         self, kind: type[Kind], name: str

@@ -1,4 +1,4 @@
-"""What a process keeps of the catalog equals what it would read afresh."""
+"""Cached catalog results always equal a fresh read."""
 
 import pickle
 import shutil
