@@ -293,9 +293,9 @@ def test_what_was_not_committed_is_not_there(own: KafkaLog, kafka: KafkaServer, 
         for _row in range(40):
             other.produce(name, b"{}", b"?" * 40, 0)
         other.flush(30)
-        assert (own.end(0), own.read(0, 10, 9)) == (10, [])
+        assert (own.end(0), len(own.read(0, 10, 9))) == (10, 0)
         other.abort_transaction(30)
-    assert (own.end(0), own.read(0, 10, 9)) == (10, [])
+    assert (own.end(0), len(own.read(0, 10, 9))) == (10, 0)
     other.begin_transaction()
     other.produce(name, b"{}", b"?" * 40, 0)
     other.flush(30)
