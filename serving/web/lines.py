@@ -150,7 +150,7 @@ class _NdjsonStream:
         """Returns the response lines for a group of lines, numbered from ``offset``."""
         responses: dict[int, ResponseLine] = {}
         clock, group_size = self._handler.predictor.clock, len(lines)
-        progress_at = clock.now()
+        progress_at, batch_headers = clock.now(), self._batch_headers(0)
         try:
             while pending := [
                 item for item in enumerate(lines, offset) if item[0] not in responses
@@ -164,8 +164,11 @@ class _NdjsonStream:
                     group_size = max(group_size // 2, 1)  # fewer rows fit into a busy queue sooner
                     await asyncio.sleep(_RETRY_DELAY_S)
         except Exception as error:
-            # If the client's own deadline has passed, that is not our fault.
-            self._handler.failed(self._call, error, is_our_fault=self._deadline.left() > 0)
+            # The client chooses a stream's length and pace, so only the time that was left for
+            # this batch shows whether we were late.
+            status, admission = error_status(error)[0], self._handler.admission
+            is_our_fault = admission.is_at_fault(self._call.path, status, batch_headers)
+            self._handler.failed(self._call, error, is_our_fault)
             raise
         return [responses[line_number] for line_number in sorted(responses)]
 
@@ -184,16 +187,19 @@ class _NdjsonStream:
             for row_group in _group_by_timestamp(rows):
                 await self._predict(admitted_request, row_group, responses)
 
+    def _batch_headers(self, size: int) -> dict[bytes, bytes]:
+        """Returns the headers of a request that stands for a batch, with the time that is left."""
+        return headers_of(size, None if self._deadline is NO_DEADLINE else self._deadline.left())
+
     async def _admit(self, size: int) -> Admitted:
         """Waits for admission of a ``size``-byte batch. Raises Overloaded or DeadlinePassed."""
         self._deadline.check()
         clock = self._handler.predictor.clock
         retry_deadline = clock.now() + _ADMISSION_TIMEOUT
         while True:
-            remaining_us = None if self._deadline is NO_DEADLINE else self._deadline.left()
             try:
                 return await self._handler.admission.admit(
-                    self._call.path, headers_of(size, remaining_us)
+                    self._call.path, self._batch_headers(size)
                 )
             except Overloaded:
                 if clock.now() >= retry_deadline:

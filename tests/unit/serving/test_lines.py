@@ -11,7 +11,7 @@ import pytest
 from tests.support.asgi_client import replies
 from tondo.app.data.features.service.served_log import request_ids
 from tondo.features.durations import HOUR
-from tondo.features.errors import Unavailable
+from tondo.features.errors import DeadlinePassed, Unavailable
 from tondo.serving.web import lines
 from tondo.serving.web.lines import MAX_LINE_BYTES
 
@@ -182,6 +182,27 @@ def test_a_client_that_does_nothing_gives_its_place_to_others(replica: Any) -> N
         return await asyncio.wait_for(replies(replica.app, PATH, idle, headers), 60)
 
     assert json.loads(asyncio.run(serve())[1]["body"])["status"] == 504
+
+
+@pytest.mark.parametrize(("used_by_client_us", "failures"), [(0, 1), (HOUR - 100, 0), (HOUR, 0)])
+def test_a_passed_deadline_counts_against_whoever_used_the_time(
+    replica, used_by_client_us, failures
+):
+    """A batch that had the time of the latency SLO, and missed the deadline, is a failure."""
+    headers = [(b"content-type", KIND.encode()), (b"x-request-timeout-seconds", b"3600")]
+
+    async def receive():
+        replica.clock.advance(used_by_client_us)
+        return {"type": "http.request", "body": line()}
+
+    def predict_slowly(*arguments):
+        replica.clock.advance(HOUR)
+        raise DeadlinePassed("too late", "Try again.")
+
+    replica.predictor.predict = predict_slowly
+    sent = asyncio.run(replies(replica.app, PATH, receive, headers))
+    assert json.loads(sent[1]["body"])["status"] == 504
+    assert replica.app.admission.outcomes()["late"][1] == failures
 
 
 def test_a_client_that_does_not_read_is_left(replica: Any, monkeypatch: pytest.MonkeyPatch) -> None:
