@@ -1,4 +1,4 @@
-"""The response to a prediction request. Times are RFC 3339 in UTC unless stated otherwise."""
+"""A prediction's inputs and response. Times are RFC 3339 in UTC unless stated otherwise."""
 
 from typing import Any, NotRequired, TypedDict
 
@@ -48,7 +48,8 @@ class PredictionResponse(TypedDict):
     """One prediction per row, with ``provenance`` if it was requested and ``parts`` for a chain.
 
     A forecast has the time at which it was ``made_at``, and each row's time in ``forecast_times``.
-    For a request with ``k``, the rows are the ``items``, best first.
+    For a request with ``k``, the rows are the ``items``, best first. A frame is sent to a platform
+    as several requests, so each row has its own entry in ``request_ids`` and ``versions``.
     """
 
     items: NotRequired[list[Any]]
@@ -61,3 +62,22 @@ class PredictionResponse(TypedDict):
     forecast_times: NotRequired[list[str | None]]
     provenance: NotRequired[list[dict[str, ServedProvenance]]]
     parts: NotRequired[dict[str, AnsweringModel]]
+    request_ids: NotRequired[list[str]]
+    versions: NotRequired[list[int]]
+
+
+class RequestInputs(TypedDict):
+    """What a client needs to know to make a request's rows from a frame.
+
+    ``entities`` and ``request`` map names to types, where "" is any type. ``timeColumn`` is that of
+    the training rows. ``storedFeatures`` are those that are current at ``now`` (UTC µs).
+    """
+
+    entities: dict[str, str]
+    request: dict[str, str]
+    optional: list[str]
+    timeColumn: str
+    isForecast: bool
+    forecastGrid: dict[str, Any] | None
+    storedFeatures: list[str]
+    now: int

@@ -61,6 +61,15 @@ def to_json_row(name: str, row: Any) -> dict[str, Any]:
     }
 
 
+def has_frame(*arguments: Any) -> bool:
+    """Whether an argument is a table. Plain rows import neither NumPy nor Arrow."""
+    if all(each is None or isinstance(each, Mapping | Sequence) for each in arguments):
+        return False
+    from tondo.app.client.frame_requests import is_frame
+
+    return any(map(is_frame, arguments))
+
+
 def _read_row(name: str, row: Any) -> Mapping[str, Any]:
     if not _is_plain(row):
         from tondo.features.frames.frame import read_row

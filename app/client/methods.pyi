@@ -32,7 +32,12 @@ from tondo.app.data.features.results.lake import (
     TableSnapshot,
 )
 from tondo.app.data.features.results.loading import FilePreview, IngestResult
-from tondo.app.data.features.results.online import MaterializeResult, OnlineValues, OutageSnapshot
+from tondo.app.data.features.results.online import (
+    MaterializeResult,
+    OnlineRows,
+    OnlineValues,
+    OutageSnapshot,
+)
 from tondo.app.data.features.results.statistics import ComputedStatistics
 from tondo.app.data.streams.results import ReplayedTopic, ResumedTopic
 from tondo.app.governance.audit.results import AuditLogEntry, AuditLogVerification
@@ -105,7 +110,7 @@ from tondo.app.serving.replay.results import ReplayReport
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import Definition, FeatureService, FeatureView
-from tondo.serving.results import PredictionResponse
+from tondo.serving.results import PredictionResponse, RequestInputs
 from tondo.training.canvas import CanvasModel
 
 class WrittenOptions(TypedDict, total=False):
@@ -114,6 +119,12 @@ class WrittenOptions(TypedDict, total=False):
     decimal: str | None
     encoding: str | None
     sheet: str | None
+
+class GetOptions(TypedDict, total=False):
+    request: Mapping[str, Any] | None
+    at: TimestampLike | None
+    explain: bool
+    text: bool
 
 class ImportModelOptions(TypedDict, total=False):
     project: str | Path | None
@@ -219,7 +230,26 @@ class DeclaredMethods:
     def _export_with_features(
         self, reference: VersionLike, keys: Any, out: str | Path
     ) -> ExportedModel: ...
+    def _feature_inputs(self, service: FeatureSelection) -> RequestInputs: ...
     def _forget_lost_keys(self) -> list[str]: ...
+    def _get(
+        self,
+        service: FeatureSelection,
+        keys: Mapping[str, Any] | None = None,
+        *,
+        request: Mapping[str, Any] | None = None,
+        at: TimestampLike | None = None,
+        explain: bool = False,
+        text: bool = False,
+    ) -> OnlineValues: ...
+    def _get_rows(
+        self,
+        service: FeatureSelection,
+        rows: Sequence[Mapping[str, Any]],
+        *,
+        at: TimestampLike | None = None,
+        explain: bool = False,
+    ) -> OnlineRows: ...
     def _import_model(
         self,
         family: str | CanvasModel,
@@ -252,6 +282,7 @@ class DeclaredMethods:
     def _list_resources(
         self, kind: str, *, project: str = "", after: str = "", limit: int = 1000
     ) -> list[ResourceDocument]: ...
+    def _model_inputs(self, model: str | CanvasModel) -> RequestInputs: ...
     def _order_rollout(
         self,
         deployment: str,
@@ -644,27 +675,6 @@ class DeclaredMethods:
 
     def followers(self) -> Listing[ListedFollower]:
         """Lists the processes that follow deployments, with their versions, lag and problems."""
-
-    def get(
-        self,
-        service: FeatureSelection,
-        keys: Mapping[str, Any] | None = None,
-        *,
-        request: Mapping[str, Any] | None = None,
-        at: TimestampLike | None = None,
-        explain: bool = False,
-        text: bool = False,
-    ) -> OnlineValues:
-        """Returns one entity's online feature ``values`` and their ``states``.
-
-        Args:
-            service: An applied feature service, or `view:feature,view:*`.
-            keys: The entity keys, such as `{"user_id": 7}`.
-            request: The values of request fields.
-            at: Read the values as of this time. Default: now.
-            explain: Show where each value came from.
-            text: Parse keys and request fields from strings.
-        """
 
     def keys(self) -> Listing[ListedApiKey]:
         """Lists the active API keys, without their secrets. Owners see their projects' keys."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from typing import Any
 
@@ -21,7 +21,7 @@ from tondo.serving.inputs.fields import (
 )
 from tondo.serving.inputs.forecasts import ForecastTimes
 from tondo.serving.inputs.rows import RowReader
-from tondo.serving.results import ServedPosition, ServedProvenance
+from tondo.serving.results import RequestInputs, ServedPosition, ServedProvenance
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +83,20 @@ class RequestShape:
         if self.forecast:
             times["forecast_times"] = [format_rfc3339(row[FORECAST_TIME]) for row in rows]
         return times
+
+    def inputs(self, time_column: str, now: int) -> RequestInputs:
+        """Describes the rows of a request."""
+        grid = self.forecast.grid if self.forecast else None
+        return {
+            "entities": {key.name: key.dtype for key in self.keys},
+            "request": {each.name: each.dtype for each in self.fields},
+            "optional": [each.name for each in (*self.keys, *self.fields) if each.is_optional],
+            "timeColumn": time_column,
+            "isForecast": self.forecast is not None,
+            "forecastGrid": asdict(grid) if grid else None,
+            "storedFeatures": [*self.outputs] if self.views else [],
+            "now": now,
+        }
 
     def named(self, values: Sequence[object]) -> dict[str, object]:
         """Maps column names to feature values, formatting timestamps as RFC 3339."""

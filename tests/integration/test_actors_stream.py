@@ -200,8 +200,8 @@ def test_a_cut_by_a_clock_that_is_ahead_misses_nothing(platform: Platform, worke
                 materialize(ahead, VIEW, ahead.clock.now(), lambda *_: None)
         answered(worker.catch_up.remote(end, 0))
         told = read_online_features(
-            ahead, resolve(platform.library(), "v:n"), {"k": "k0"}, None, False
-        )
+            ahead, resolve(platform.library(), "v:n"), [{"k": "k0"}], None, False
+        )[0]
         assert told["values"] == {"v__n": 6}
     finally:
         ray.kill(writer, no_restart=True)

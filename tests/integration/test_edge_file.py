@@ -18,16 +18,15 @@ import tondo
 from tests.support.app.edge_shop import ROWS, EdgeShop, comparable, flip_bit, rewrite_zip
 from tests.support.app.replay_shop import FAMILY, orders
 from tondo.app.access.roles import Identity, Role
+from tondo.app.client.frame_requests import FrameReader
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound, TondoError, Usage
 from tondo.app.models.registry.service.exchange import export_version
 from tondo.app.models.registry.service.exported_features import FeatureChoice, _select_entities
 from tondo.app.serving.edge.service.embedded import LocalModel
-from tondo.app.serving.edge.service.frames import _read_fields, with_predictions
+from tondo.app.serving.edge.service.frames import with_predictions
 from tondo.app.serving.edge.service.model_file import ModelFile
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import DAY, HOUR
-from tondo.features.reading.format import Format
-from tondo.serving.inputs.fields import compile_field
 from tondo.training.package.answer import Answer
 
 pytestmark = pytest.mark.thorough
@@ -222,10 +221,12 @@ def test_an_export_named_like_another_format_warns_but_still_loads(shop, tmp_pat
 
 
 def test_map_fields_of_a_frame_keep_their_own_keys():
-    maps, fields = [{"a": 1.5}, {"b": 2.5}, None], [compile_field("m", "map<str,float>")]
+    maps = [{"a": 1.5}, {"b": 2.5}, None]
+    inputs = {"entities": {}, "request": {"m": "map<str,float>"}, "optional": []}
+    reader = FrameReader(inputs | {"isForecast": False, "forecastGrid": None})
     column = pa.array(maps, pa.map_(pa.string(), pa.float64()))
     for frame in (pd.DataFrame({"m": maps}), pa.table({"m": column})):
-        assert [row["m"] for row in _read_fields(frame, fields, Format(), {})] == maps
+        assert [row["request"]["m"] for row in reader.rows(frame, None)] == maps
 
 
 def test_a_python_model_answers_from_a_trusted_file(tmp_path):

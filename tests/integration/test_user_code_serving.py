@@ -215,7 +215,7 @@ def test_every_route_predicts_as_with_the_equivalent_expression(server, model, c
 
 def test_a_read_outside_a_replica_returns_values_and_errors():
     def read(kind, text):
-        return read_online_features(open_platform(), plan(kind), {"text": text}, None, False)
+        return read_online_features(open_platform(), plan(kind), [{"text": text}], None, False)[0]
 
     assert read("row", "abc")["values"] == {"v__n": 3, "v__other": 12}
     for kind in ("row", "weighted"):

@@ -7,6 +7,7 @@ import signal
 from collections.abc import Sequence
 
 import orjson
+import pandas as pd
 import pytest
 
 from tests.scenarios.support import RECOVERY_S, apply
@@ -56,6 +57,12 @@ def test_no_answer_mixes_versions(
         assert answer["predictions"] == pytest.approx([expected], abs=1e-6)
     typed = platform.data("predict", "both", "--json", orjson.dumps(bodies[0]).decode())
     assert typed["predictions"] == pytest.approx(together[-1]["predictions"])
+    frame = pd.DataFrame([body["entities"] | body["request"] for body in bodies[:2]] * 600)
+    alike = [platform.api.predict_raw("both", body)["predictions"][0] for body in bodies[:2]]
+    assert platform.api.predict("both", frame)["predictions"] == pytest.approx(alike * 600)
+    whole = platform.api.predict("steady", frame)
+    assert whole["predictions"][::2] == pytest.approx([alone[served]] * 600)
+    assert (len({*whole["request_ids"]}), {*whole["versions"]}) == (1_200, {served})
     versions = {a["request_id"]: a["parts"]["moving"]["version"] for a in together}
     assert_eventually(lambda: versions.items() <= logged(platform).items(), 60, "the log has them")
     platform.api.delete("Chain", "both")

@@ -64,6 +64,10 @@ JOIN = """
 import os, tondo
 rows = [{"customer_id": "c1", "event_time": "2026-01-01T00:00:00Z"}]
 print(tondo.connect(os.environ["URL"], os.environ["KEY"]).join(rows, "returning:*").num_rows)
+import pyarrow as pa
+frame = pa.table({"customer_id": ["c1", "c2"]})
+store = tondo.connect(os.environ["URL"], os.environ["KEY"])
+assert len(store.get("light/returning:*", frame)["rows"]) == 2
 """
 
 

@@ -54,7 +54,7 @@ if TYPE_CHECKING:
     from .service.placement import placement_problems
     from .service.published_tables import ExternalCatalogSync
     from .service.repairs import Repair, find_repairs
-    from .service.retrieval import cast_spine_file
+    from .service.retrieval import cast_spine_file, training_time_column
     from .service.served_log import (
         NON_SHADOW_FILTER,
         FamilyVersion,

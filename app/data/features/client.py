@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Unpack
+from typing import TYPE_CHECKING, Any, Unpack, cast
 
 from tondo.app.client.arguments import (
     TimestampLike,
     format_time_arg,
+    has_frame,
 )
 from tondo.app.client.calls import Client
+from tondo.app.client.display import as_result
 from tondo.app.client.input_files import as_paths
 from tondo.app.client.signatures import with_options_of
 from tondo.app.client.summarized import as_ingest
@@ -20,8 +22,14 @@ if TYPE_CHECKING:
     import ray.data
 
     from tondo.app.client.feature_arguments import FeatureSelection
-    from tondo.app.client.methods import CreateTrainingSetOptions, IngestOptions, WriteJoinOptions
+    from tondo.app.client.methods import (
+        CreateTrainingSetOptions,
+        GetOptions,
+        IngestOptions,
+        WriteJoinOptions,
+    )
     from tondo.app.data.features.results.loading import IngestResult
+    from tondo.app.data.features.results.online import OnlineValues
     from tondo.features.definitions.sources import Source
     from tondo.features.findings import Finding
     from tondo.features.offline.training_set import TrainingSet
@@ -62,6 +70,37 @@ class DataMethods(Client):
 
             result = ingest_valid_columns(rows, run_ingest)
         return as_ingest(result)
+
+    @with_options_of("_get")
+    def get(
+        self, service: FeatureSelection, keys: Any = None, **options: Unpack[GetOptions]
+    ) -> OnlineValues:
+        """Returns an entity's online feature ``values`` and their ``states``.
+
+        For a frame, ``rows`` has such a result for each of its rows.
+
+        Args:
+            service: An applied feature service, or `view:feature,view:*`.
+            keys: The entity keys, such as `{"user_id": 7}`, or a frame with a column for each key
+                and request field.
+        """
+        if not has_frame(keys, options.get("request")):
+            return as_result(self._get(service, keys, **options))
+        from tondo.app.client.frame_requests import FrameReader, split_rows
+
+        service, request = self._applied_features(service), options.pop("request", None)
+        reader, at = FrameReader(self._feature_inputs(service)), options.get("at")
+        parts = [
+            self._get_rows(service, rows, at=at, explain=options.get("explain", False))
+            for rows in split_rows(reader.rows(keys, request))
+        ]
+        rows = [row for part in parts for row in part["rows"]]
+        if at is None and (reason := reader.other_times_reason(keys, request, "store.join")):
+            for row in rows:
+                row["degradation"] = reader.as_stale(row.get("degradation"), reason)
+        result: dict[str, Any] = {**(rows[0] if len(rows) == 1 else {}), "rows": rows}
+        findings = {each["message"]: each for part in parts for each in part.get("findings", ())}
+        return cast("OnlineValues", as_result(result | {"findings": [*findings.values()]}))
 
     @with_options_of("write_join")
     def join(

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Literal, cast, overload
 
 from tondo.app.client.arguments import (
     DurationLike,
     format_durations_arg,
+    has_frame,
     to_json_row,
 )
 from tondo.app.client.calls import Client
@@ -111,25 +112,28 @@ class DeploymentMethods(Client):
     def predict(
         self,
         model: str | CanvasModel,
-        entities: Mapping[str, Any] | None = None,
+        entities: Any = None,
         *,
-        request: Mapping[str, Any] | None = None,
+        request: Any = None,
         k: int | None = None,
         horizons: Sequence[DurationLike] = (),
         explain: bool = False,
     ) -> PredictionResponse:
-        """Returns one online prediction, with the model version and degradation level.
+        """Returns one online prediction per row, with the model version and degradation level.
 
         Args:
             model: The name under which the model is served, by default its family's.
-            entities: The entity keys, such as ``{"carrier": "UA"}``.
-            request: The values of the request fields, if the model has any.
+            entities: The entity keys, such as ``{"carrier": "UA"}``, or a frame with a column for
+                each key and request field.
+            request: The values of the request fields. With a frame, they apply to every row.
             k: The number of items to recommend, for a model with candidates. The result then
                 has ``items``, best first, and their scores.
             horizons: How far ahead to forecast, such as ``["1d", "7d"]``. The result has a
                 prediction for each, and its time in ``forecast_times``.
             explain: Whether to include where each feature value came from.
         """
+        if k is None and not horizons and has_frame(entities, request):
+            return self._predict_frame(model, entities, request, explain)
         body = {
             "entities": to_json_row("entities", entities),
             "request": to_json_row("request", request),
@@ -137,3 +141,25 @@ class DeploymentMethods(Client):
             **({"horizons": format_durations_arg(horizons)} if horizons else {}),
         }
         return self.predict_raw(model, body, explain=explain)
+
+    def _predict_frame(
+        self, model: str | CanvasModel, entities: Any, request: Any, explain: bool
+    ) -> PredictionResponse:
+        from tondo.app.client.frame_requests import FrameReader, merge_responses, split_rows
+
+        reader = FrameReader(self._model_inputs(model))
+        responses = [
+            self.predict_raw(model, {"rows": rows}, explain=explain)
+            for rows in split_rows(reader.rows(entities, request))
+        ]
+        if not responses:
+            raise BadInput("the table has no rows", "Pass at least one row.")
+        response = merge_responses(responses)
+        origins = [(each, row) for each in responses for row in range(len(each["predictions"]))]
+        response["request_ids"] = [
+            f"{each['request_id']}/{row}" if row else each["request_id"] for each, row in origins
+        ]
+        response["versions"] = [each["model"]["version"] for each, _ in origins]
+        if reason := reader.other_times_reason(entities, request, "store.predict_rows"):
+            response["degradation"] = reader.as_stale(response["degradation"], reason)
+        return as_result(response)

@@ -47,6 +47,7 @@ from tondo.app.serving.deployments.service.examples import (
     predict_command,
 )
 from tondo.app.serving.deployments.service.explaining import explain
+from tondo.app.serving.deployments.service.inputs import served_inputs
 from tondo.app.serving.deployments.service.rollouts import (
     check_outcomes,
     force_target,
@@ -56,7 +57,7 @@ from tondo.app.serving.deployments.service.rollouts import (
 )
 from tondo.features.findings.results import with_findings
 from tondo.features.system.progress import ProgressCallback
-from tondo.serving.results import PredictionResponse
+from tondo.serving.results import PredictionResponse, RequestInputs
 
 
 class Order(VersionUndo):
@@ -159,6 +160,24 @@ def predict(
     explain: Annotated[bool, doc("Include where each feature value came from.")] = False,
 ) -> PredictionResponse:
     """Sends a request in the prediction service's JSON format to a served model."""
+    name = _visible_name(platform, who, model)
+    if explain:
+        DataAccess(platform, who).require_served(name)
+    path = f"/v1/models/{quote(name)}/predict{'?explain=1' if explain else ''}"
+    response: PredictionResponse = post_to_service(platform, path, request.model_dump())
+    return response
+
+
+@operation(
+    "GET", "/served/{model}/inputs", Role.VIEWER, Scope.CHOSEN, python="_model_inputs(model)"
+)
+def model_inputs(platform: Platform, who: Identity, model: ServedModel) -> RequestInputs:
+    """Returns the entity keys and request fields of a served model, with their types."""
+    return served_inputs(platform, _visible_name(platform, who, model))
+
+
+def _visible_name(platform: Platform, who: Identity, model: str) -> str:
+    """Returns the stored name of a served model or chain. Raises NotFound if it is hidden."""
     name = scope_to_caller(platform, who).resolve_model(model)
     with mask_not_found(who, "Model", model):
         with platform.catalog() as catalog:
@@ -168,11 +187,7 @@ def predict(
                 subject = {"deployment": deployment_name(name, catalog)}
         if not who.may(Role.VIEWER, ALL_PROJECTS):
             require_visible(who, platform, subject)
-    if explain:
-        DataAccess(platform, who).require_served(name)
-    path = f"/v1/models/{quote(name)}/predict{'?explain=1' if explain else ''}"
-    response: PredictionResponse = post_to_service(platform, path, request.model_dump())
-    return response
+    return name
 
 
 def _deployment_spec(platform: Platform, caller: Identity, model: str) -> DeploymentSpec:

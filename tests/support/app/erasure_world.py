@@ -136,7 +136,7 @@ def values_of(platform: Platform, *cards: str) -> list[Any]:
     """What is online for some cards."""
     plan = resolve(LIBRARY, "svc")
     rows = [{"card": c, "payee": p, "shop": s} for c in cards for p in ("c1", "c2") for s in (0, 1)]
-    return [read_online_features(platform, plan, row, None, False)["values"] for row in rows]
+    return [read_online_features(platform, plan, [row], None, False)[0]["values"] for row in rows]
 
 
 def joined(platform: Platform, out: Path) -> bytes:

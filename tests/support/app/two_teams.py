@@ -16,7 +16,7 @@ from tondo.app.catalog.run_phases import RUNNING
 from tondo.app.catalog.run_status import build_run_status, save_run
 from tondo.app.cli import run
 from tondo.app.client.local import local_store
-from tondo.app.data.features.operations import features as feature_operations
+from tondo.app.data.features.operations.values import read_values
 from tondo.app.governance.keys import operations as key_operations
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.models.runs.service.run_folder import hold_run_lock, read_canceling_user
@@ -190,7 +190,7 @@ def digest(platform: Platform, team: str, now: str) -> dict[str, Any]:
         "aliases": aliases,
         "cancelled runs": [read_canceling_user(platform.home.training / target.run)],
         "tables": [lake.history(table) for table in tables],
-        "online": feature_operations.read_values.call(platform, operator, request=values)["values"],
+        "online": read_values.call(platform, operator, request=values)["values"],
         "keys": [key for key in keys if team in str(key)],
         "prompts": {
             name: (prompts.versions(name), prompts.labels(name))

@@ -28,14 +28,14 @@ def installation(home: Path, **variables: str) -> Platform:
 def bring_and_get(platform: Platform) -> None:
     """Brings a view online and reads it; nothing of it is in a file of the home."""
     assert materialize(platform, VIEW, NOON, nothing)["keys"] == 2
-    found: dict[str, Any] = read_online_features(platform, plan(), ROW, None, False)
+    found: dict[str, Any] = read_online_features(platform, plan(), [ROW], None, False)[0]
     assert {name: found["values"][f"spent__{name}"] for name in HISTORY} == HISTORY
     assert not platform.home.online.exists()
 
 
 def states(platform: Platform) -> set[str]:
     """The states of the values of the same row."""
-    found = read_online_features(platform, plan(), ROW, None, False)["states"]
+    found = read_online_features(platform, plan(), [ROW], None, False)[0]["states"]
     return {state for name, state in found.items() if name.startswith("spent__")}
 
 

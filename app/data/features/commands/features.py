@@ -151,7 +151,7 @@ def snapshot(output: OutputOption = Output.table) -> None:
 
 
 @app.command()
-@with_options("get", without=("text",))
+@with_options("_get", without=("text",))
 def get(
     service: Annotated[str, typer.Argument(help="The name of the feature service.")],
     key: Annotated[

@@ -1,51 +1,29 @@
-"""Operations that materialize features, read them online, and compute their statistics."""
+"""Operations that materialize features and compute their statistics."""
 
 from __future__ import annotations
 
 from typing import Annotated
 
-from tondo.app.access.roles import Identity, Role
-from tondo.app.data.features.results.online import MaterializeResult, OnlineValues, OutageSnapshot
+from tondo.app.access.roles import Role
+from tondo.app.data.features.results.online import MaterializeResult, OutageSnapshot
 from tondo.app.data.features.results.statistics import ComputedStatistics
 from tondo.app.data.features.service import online, outage_snapshots, statistics
-from tondo.app.data.features.service.caller_features import resolve_caller_plan
-from tondo.app.data.features.service.ingest import (
-    read_request_row,
-)
 from tondo.app.data.features.service.materializing import materialize_with_older_versions
 from tondo.app.errors import usage
 from tondo.app.installation import entry_point
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import retry_after_erasures
-from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.declaring import operation
 from tondo.app.operations.fields import (
     AppliedFeatures,
     AppliedView,
     Request,
-    Row,
     Time,
     doc,
 )
-from tondo.app.operations.reading import (
-    name_features,
-    returns_data,
-)
 from tondo.app.operations.requests import parse_cutoff, parse_optional_time
 from tondo.features.definitions.library import resolve
-from tondo.features.findings import Finding
-from tondo.features.findings.results import with_findings
 from tondo.features.system.progress import ProgressCallback
-
-
-class Values(Request):
-    """A request for one entity's online features."""
-
-    features: AppliedFeatures
-    keys: Annotated[Row, doc('The entity keys, such as `{"user_id": 7}`.')] = {}
-    request: Annotated[Row, doc("The values of request fields.")] = {}
-    at: Annotated[Time | None, doc("Read the values as of this time. Default: now.")] = None
-    explain: Annotated[bool, doc("Show where each value came from.")] = False
-    text: Annotated[bool, doc("Parse keys and request fields from strings.")] = False
 
 
 class MaterializeRequest(Request):
@@ -110,44 +88,6 @@ def take_snapshot(platform: Platform, advance: ProgressCallback) -> list[OutageS
         return outage_snapshots.take_snapshots(platform, platform.library(), advance)
 
     return retry_after_erasures(platform.home, take) if entry_point.is_background else take()
-
-
-@operation(
-    "POST",
-    "/values",
-    Role.VIEWER,
-    Scope.CHOSEN,
-    changes=False,
-    python="get(service=features, keys)",
-)
-@returns_data("look up")
-def read_values(platform: Platform, who: Identity, request: Values) -> OnlineValues:
-    """Returns one entity's online feature ``values`` and their ``states``."""
-    library = platform.library()
-    with usage():
-        timestamp = parse_optional_time(request.at)
-        plan = resolve_caller_plan(platform, who, library, request.features)
-        row = read_request_row(plan, request.keys, request.request, is_text=request.text)
-    name_features(platform, plan, "", is_service=":" not in request.features)
-    values = online.read_online_features(platform, plan, row, timestamp, request.explain)
-    remarks = [
-        Finding(
-            "missing-key",
-            f"key {name} is missing: features that depend on it are absent",
-            subject=name,
-        )
-        for name in plan.key_columns.keys() - request.keys.keys()
-    ]
-    if "error" in values["states"].values():
-        remarks += [
-            Finding(
-                "not-online",
-                f"{view} is not online yet: tondo features materialize {view}",
-                subject=view,
-            )
-            for view in online.unmaterialized_views(platform.online(), plan)
-        ]
-    return with_findings(values, remarks)
 
 
 @operation(

@@ -55,7 +55,7 @@ class OnlineValues(TypedDict):
     """One entity's feature values and states, keyed by column name.
 
     ``provenance`` and ``offline`` are only included if the request set ``explain``, and
-    ``degradation`` if a value is stale or was replaced.
+    ``degradation`` if a value is stale or was replaced. For a frame, ``get`` returns ``rows``.
     """
 
     values: dict[str, Any]
@@ -63,4 +63,12 @@ class OnlineValues(TypedDict):
     degradation: NotRequired[PredictionDegradation]
     provenance: NotRequired[dict[str, ServedProvenance]]
     offline: NotRequired[OfflineRead]
+    rows: NotRequired[list[OnlineValues]]
+    findings: NotRequired[list[FindingData]]
+
+
+class OnlineRows(TypedDict):
+    """What ``get`` returns for each row of a frame, in order."""
+
+    rows: list[OnlineValues]
     findings: NotRequired[list[FindingData]]

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from datetime import datetime
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict
 
@@ -269,27 +270,30 @@ def _required_columns(library: Library, source: Source) -> dict[str, DType | Non
     }
 
 
-def read_request_row(
-    plan: ServicePlan, keys: Mapping[str, Any], fields: Mapping[str, Any], *, is_text: bool
-) -> dict[str, Any]:
-    """Validates entity keys and request fields against the plan's types, or parses strings."""
-    field_groups = (
-        ("entity key", keys, plan.key_columns),
-        ("request field", fields, plan.request_columns | plan.optional_columns),
-    )
-    row: dict[str, Any] = {}
-    for kind, values, dtypes in field_groups:
-        for name in values:
-            if name not in dtypes:
-                hint = did_you_mean(name, dtypes, f"{kind}s")
+def read_request_rows(
+    plan: ServicePlan, rows: Iterable[tuple[Mapping[str, Any], Mapping[str, Any]]], *, is_text: bool
+) -> list[dict[str, Any]]:
+    """Validates pairs of entity keys and request fields, or parses them from strings."""
+    types = {
+        "entity key": plan.key_columns,
+        "request field": plan.request_columns | plan.optional_columns,
+    }
+
+    @cache
+    def reader(kind: str, names: tuple[str, ...]) -> FieldReader:
+        for name in names:
+            if name not in types[kind]:
+                hint = did_you_mean(name, types[kind], f"{kind}s")
                 raise BadInput(f"{plan.name} has no {kind} {name!r}", hint)
+        return FieldReader([compile_field(name, types[kind][name]) for name in names], kind)
+
+    def read(kind: str, values: Mapping[str, Any]) -> dict[str, Any]:
+        fields = reader(kind, tuple(values))
         if is_text:
-            row |= {n: parse_typed_value(n, text, dtypes[n]) for n, text in values.items()}
-        else:
-            expected_fields = [compile_field(name, dtypes[name]) for name in values]
-            json_values = {name: _to_json_value(value) for name, value in values.items()}
-            row |= FieldReader(expected_fields, kind).read(json_values)
-    return row
+            return {n: parse_typed_value(n, text, types[kind][n]) for n, text in values.items()}
+        return fields.read({name: _to_json_value(value) for name, value in values.items()})
+
+    return [read("entity key", keys) | read("request field", fields) for keys, fields in rows]
 
 
 def _to_json_value(value: Any) -> Any:

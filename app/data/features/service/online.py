@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 import threading
 from collections import defaultdict
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, replace
 from functools import partial
@@ -220,11 +220,11 @@ def outdated_views(platform: Platform, library: Library, source: Source) -> list
 def read_online_features(
     platform: Platform,
     plan: ServicePlan,
-    row: Mapping[str, Any],
+    rows: Sequence[Mapping[str, Any]],
     query_time: int | None,
     explain: bool,
-) -> OnlineValues:
-    """Reads one row's online features. Falls back to the lake for historical timestamps."""
+) -> list[OnlineValues]:
+    """Reads the rows' online features. Falls back to the lake for historical timestamps."""
     check_online_stores(platform)
     read_plan = plan if query_time is None else replace(plan, clock="replay")
     timestamp = platform.clock.now() if query_time is None else query_time
@@ -236,33 +236,31 @@ def read_online_features(
     )
     reader.set_mask(read_pending(platform.home).mask())
     shape = request_shape(plan)
-    full_row = {
-        name: row.get(name)
-        for name in (*plan.key_columns, *plan.request_columns, *plan.optional_columns)
-    }
+    names = [*plan.key_columns, *plan.request_columns, *plan.optional_columns]
+    full_rows = [{name: row.get(name) for name in names} for row in rows]
     check = FreshnessCheck(read_plan, reader, freshness, clock)
-    (served_row,) = check.read([full_row], [timestamp])
+    served = [*check.read(full_rows, [timestamp] * len(rows))]
     if query_time is not None and (
-        served_row.reason
-        or not _has_all_views(plan, served_row)
+        any(row.reason or not _has_all_views(plan, row) for row in served)
         or _is_superseded(platform, plan, query_time)
     ):
         wait_for_erasures(platform.home)
         return _read_offline(
-            platform.lake(), platform.clock, plan, shape, full_row, query_time, explain
+            platform.lake(), platform.clock, plan, shape, full_rows, query_time, explain
         )
-    result = _online_values(shape, served_row)
-    if explain:
-        result["provenance"] = provenance(shape, served_row, served_row.at)
-    return result
+    return [_online_values(shape, row, row.at if explain else None) for row in served]
 
 
-def _online_values(shape: RequestShape, served_row: Served) -> OnlineValues:
+def _online_values(
+    shape: RequestShape, served_row: Served, explained_at: int | None
+) -> OnlineValues:
     states = dict(zip(shape.outputs, served_row.states, strict=True))
     result: OnlineValues = {"values": shape.named(served_row.values), "states": states}
     if {*served_row.substitutes} - {"none"}:
         block = ServedBlock.from_rows([served_row])
         result["degradation"] = compute_degradation(shape.outputs, block).data()
+    if explained_at is not None:
+        result["provenance"] = provenance(shape, served_row, explained_at)
     return result
 
 
@@ -402,19 +400,20 @@ def _read_offline(
     clock: Clock,
     plan: ServicePlan,
     shape: RequestShape,
-    row: Mapping[str, Any],
+    rows: Sequence[dict[str, Any]],
     query_time: int,
     explain: bool,
-) -> OnlineValues:
+) -> list[OnlineValues]:
     """Recomputes the feature values for ``query_time`` from the lake."""
     snapshots = resolve_snapshots(plan, lake)
     store = LakeReads(plan, lake, snapshots, query_time)
     reader = FeatureReader(replace(plan, delay=0), store, cache_us=0, clock=clock)  # it is applied
-    served_row = replace(reader.read([row], [query_time])[0], positions={}, tiers={})
+    served = [
+        replace(row, positions={}, tiers={}) for row in reader.read(rows, [query_time] * len(rows))
+    ]
     if store.failure is not None:
         raise store.failure
-    result = _online_values(shape, served_row)
-    if explain:
-        result["provenance"] = provenance(shape, served_row, query_time)
+    results = [_online_values(shape, row, query_time if explain else None) for row in served]
+    for result in results if explain else ():
         result["offline"] = {"snapshots": dict(snapshots)}
-    return result
+    return results

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -24,7 +25,7 @@ from tondo.app.data.features.results.joins import (
 from tondo.app.data.features.service.derived_state import derived_table_warnings
 from tondo.app.data.features.service.expired_rows import expired_join_warnings
 from tondo.app.data.features.service.large_work import create_join
-from tondo.app.errors import BadInput, NotFound
+from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.installation.home import Home
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.installation.stores.definitions import MetadataAndLake
@@ -67,6 +68,7 @@ from tondo.features.offline.training_set import (
     TrainingSet,
     build_training_set,
     list_training_sets,
+    load_training_set,
     read_bad_values,
     rebuild_training_set,
     staging_folder,
@@ -494,3 +496,10 @@ def _serialize_split(split: Split) -> SplitByEntity | SplitByTime:
         return data
     start, end = (None if timestamp is None else format_time(timestamp) for timestamp in split)
     return {"from": start, "until": end}
+
+
+def training_time_column(home: Home, set_id: str) -> str:
+    """Returns the name of the time in a training set's rows, or "" if they are not here."""
+    with suppress(TondoError):
+        return load_training_set(home.training_sets / set_id).time_column
+    return ""

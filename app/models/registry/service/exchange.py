@@ -15,6 +15,7 @@ from tondo.app.catalog.model_versions import find_version_to_use
 from tondo.app.catalog.run_status import has_active_run
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.control.client import ControlledGallery, control
+from tondo.app.data.features import training_time_column
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
@@ -32,7 +33,6 @@ from tondo.app.models.registry.service.export_freshness import (
     exported_freshness,
     exported_grid_freshness,
     features_current_at,
-    training_time_column,
 )
 from tondo.app.models.registry.service.exported_code import export_code, importing_code
 from tondo.app.models.registry.service.exported_features import (
@@ -92,7 +92,7 @@ def export_version(
                 "exported_at": min(times.values(), default=platform.clock.now()),
                 "models": served_as(platform, version.family),
                 "freshness": exported_freshness(platform, version),
-                "time_column": training_time_column(platform.home, version),
+                "time_column": training_time_column(platform.home, version.lineage.training_set),
             }
             paths[FEATURES_FILE] = Path(folder, FEATURES_FILE)
             views = export_features(platform, version, features, paths[FEATURES_FILE])

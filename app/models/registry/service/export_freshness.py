@@ -21,7 +21,6 @@ from tondo.app.data.features import (
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.freshness_file import read_freshness
-from tondo.app.installation.home import Home
 from tondo.app.models.batch import (
     frozen_view_reason,
     frozen_view_warnings,
@@ -32,7 +31,6 @@ from tondo.features.derived.side_tables import locate_plan
 from tondo.features.durations import DAY
 from tondo.features.findings import Finding
 from tondo.features.offline.freshness import caught_up_at, copy_caught_up_at
-from tondo.features.offline.training_set import load_training_set
 from tondo.features.online.freshness import ViewFreshness
 from tondo.features.online.scanning import probe, watermark
 from tondo.features.online.view_ids import view_id
@@ -81,14 +79,6 @@ def exported_grid_freshness(platform: Platform, version: ModelVersion) -> dict[s
             with suppress(TondoError):
                 records |= measure_grid_copy(platform, platform.lake(), each.view, plan.grid)
     return {name: asdict(record) for name, record in records.items()}
-
-
-def training_time_column(home: Home, version: ModelVersion) -> str:
-    """Returns the name of the time in a version's training rows, or "" if they are not here."""
-    with suppress(TondoError):
-        folder = home.training_sets / version.lineage.training_set
-        return load_training_set(folder).time_column
-    return ""
 
 
 def features_current_at(

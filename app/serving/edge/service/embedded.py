@@ -45,8 +45,6 @@ if TYPE_CHECKING:
 DEFAULT_MAX_AGE = "1d"
 _CACHE_US = FOREVER // 4
 """The file never changes, so its cells are cached for as long as there is room."""
-_BATCH_ROWS = 1_000
-"""A frame is predicted in parts, since a request is limited in size and time."""
 _ROW_TYPES = frozenset({dict, type(None)})
 _PLAIN_TYPES = frozenset({str, int, bool, type(None)})
 
@@ -134,7 +132,7 @@ class LocalModel:
         """
         try:  # `boundary` would add a tenth to the time
             if type(entities) not in _ROW_TYPES or type(request) not in _ROW_TYPES:
-                from tondo.app.serving.edge.service.frames import is_frame
+                from tondo.app.client.frame_requests import is_frame
                 from tondo.features.reading.column import AmbiguousValue
 
                 if is_frame(entities) or is_frame(request):
@@ -214,47 +212,27 @@ class LocalModel:
     def _predict_rows(
         self, entities: Any, request: Any, at: TimestampLike | None, explain: bool, format: Format
     ) -> PredictionResponse:
-        from tondo.app.serving.edge.service.frames import (
-            forecast_rows,
-            is_frame,
-            merge_responses,
-            request_rows,
-        )
+        from tondo.app.client.frame_requests import FrameReader, merge_responses, split_rows
 
         self._require_open()
         model = self._predictor.model(self.family)
-        if model.plan.forecast:
-            rows = forecast_rows(model.plan, entities, request, format, self._file.time_column)
-        else:
-            rows = request_rows(model.plan, entities, request, format)
-        time = {} if at is None else {"at": format_time_arg(at)}
-        responses = [
-            self._predict({"rows": rows[start : start + _BATCH_ROWS], **time}, explain)
-            for start in range(0, len(rows), _BATCH_ROWS)
-        ]
-        if responses:
+        inputs = model.plan.inputs(self._file.time_column, self._predictor.clock.now())
+        reader, time = (
+            FrameReader(inputs, format),
+            {} if at is None else {"at": format_time_arg(at)},
+        )
+        parts = split_rows(reader.rows(entities, request))
+        if responses := [self._predict({"rows": rows, **time}, explain) for rows in parts]:
             response = merge_responses(responses)
-            if at is None and self._file.views and not model.plan.forecast:
-                self._check_times(response, entities if is_frame(entities) else request, format)
+            if at is None and (
+                reason := reader.other_times_reason(entities, request, "store.predict_rows")
+            ):
+                response["degradation"] = reader.as_stale(response["degradation"], reason)
             return response
         empty: dict[str, Any] = {"predictions": [], "model": model.version.data()}
         empty |= {"degradation": {"level": 0, "features": {}}, "request_id": ""}
         empty |= {"predicted_classes": []} if model.answer.kind == "classes" else {}
         return cast("PredictionResponse", empty | ({"provenance": []} if explain else {}))
-
-    def _check_times(self, response: PredictionResponse, frame: Any, format: Format) -> None:
-        """Degrades a response whose rows were meant for other times than the present."""
-        from tondo.app.serving.edge.service.frames import other_times_reason
-
-        names, now = {self._file.time_column, "event_time"}, self._predictor.clock.now()
-        if reason := other_times_reason(frame, names, format, now):
-            old, outputs = response["degradation"], self._predictor.model(self.family).plan.outputs
-            features = dict.fromkeys(outputs, "stale") | old["features"]
-            response["degradation"] = {
-                "level": max(old["level"], 1),
-                "features": features,
-                "reason": reason,
-            }
 
     def _predict(self, body: object, explain: bool) -> PredictionResponse:
         self._require_open()

@@ -93,7 +93,12 @@ def values_of(world: World, project: str, work: list[str]) -> Values:
         ("version",): [1],
         ("keys",): [{"who": "e1"}, UPLOAD, [["e1"]]],
         ("entities",): [{"who": "e1"}],
-        ("rows",): [UPLOAD, [UPLOAD], [{"who": "e1", "at": format_time(now)}]],
+        ("rows",): [
+            UPLOAD,
+            [UPLOAD],
+            [{"who": "e1", "at": format_time(now)}],
+            [{"entities": {"who": "e1"}}],
+        ],
         ("time",): ["at"],
         ("span",): [f"{format_time(now - 8 * DAY)}/{format_time(now)}"],
         ("for",): ["1d"],

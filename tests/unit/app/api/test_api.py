@@ -113,6 +113,8 @@ BODIES: dict[tuple[str, str], dict[str, Any]] = {
     ("POST", "/previews"): {"rows": "0" * 32},
     ("POST", "/rows"): {"rows": [{"card": "a"}]},
     ("POST", "/sets"): {"features": "spending:*", "from": "2013-01-01Z", "until": "2013-01-02Z"},
+    ("POST", "/values/inputs"): {"features": "spending:*"},
+    ("POST", "/values/rows"): {"features": "spending:*", "rows": [{"entities": {"card": "a"}}]},
     ("POST", "/values"): {"features": "spending:*", "keys": {"card": "a"}},
     ("POST", "/views/{view}/statistics"): {},
     ("POST", "/models/{reference}/compression"): {},

@@ -13,7 +13,7 @@ from tondo.app.catalog.names import Names, assign_stored_names
 from tondo.app.catalog.namespaces import full_name
 from tondo.app.catalog.resources import make
 from tondo.app.control.service import build_apply_arguments
-from tondo.app.data.features.operations.features import read_values
+from tondo.app.data.features.operations.values import read_values
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import open_platform
 from tondo.app.projects.apply.service.applying import open_change

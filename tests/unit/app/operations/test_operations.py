@@ -112,6 +112,7 @@ ANSWERING = {
     "GET /models/{reference}/report",
     "GET /models/{reference}/evaluation",
     "POST /models/{reference}/test-rows",
+    *("POST /values/inputs", "POST /values/rows", "GET /served/{model}/inputs"),
 }
 SENDING = {
     f"{o.method} {o.path}" for o in vars(files_and_work).values() if isinstance(o, Operation)

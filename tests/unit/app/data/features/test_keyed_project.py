@@ -153,7 +153,7 @@ def test_a_model_package_carries_its_computed_keys(store, tmp_path):
     assert "its id (id)" in str(remark)
     assert store.describe("risk")["optionalEventId"] == {"id": "int"}
     plan = pickle.loads(pickle.dumps(plan))  # as for a Ray task
-    result = read_online_features(platform, plan, {"user": "annika"}, None, explain=True)
+    result = read_online_features(platform, plan, [{"user": "annika"}], None, explain=True)[0]
     assert result["values"]["home__n"] == 2
 
 

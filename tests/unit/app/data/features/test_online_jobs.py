@@ -90,7 +90,7 @@ def online(platform: Platform) -> Platform:
 
 def get(platform: Platform, q: int | None = None, explain: bool = False, **row: Any) -> Any:
     """Online values of a row."""
-    return read_online_features(platform, plan(), {**ROW, **row}, q, explain)
+    return read_online_features(platform, plan(), [{**ROW, **row}], q, explain)[0]
 
 
 def test_from_the_lake_to_values(platform: Platform) -> None:

@@ -194,10 +194,10 @@ def test_changes_of_a_database_reach_the_online_store(platform: Platform, tmp_pa
     materialize(view, platform.lake(), platform.online(), now, now=now)
     plan = resolve(platform.library(), "billing:*")
     before = [
-        read_online_features(platform, plan, {"card": c}, None, False)["values"] for c in "ab"
+        read_online_features(platform, plan, [{"card": c}], None, False)[0]["values"] for c in "ab"
     ]
     ingest(platform, changes, source=source)
-    after = [read_online_features(platform, plan, {"card": c}, None, False) for c in "ab"]
+    after = [read_online_features(platform, plan, [{"card": c}], None, False)[0] for c in "ab"]
     assert before == [
         {"billing__n": 2, "billing__x": 0.1 + 0.2},
         {"billing__n": 1, "billing__x": 5},
@@ -222,5 +222,5 @@ def test_a_view_brought_online_later_has_what_was_streamed(
             log.append(partition, [{"id": f"p{partition}", "card": "c1", "at": now, "known": None}])
     bring_online(platform, VIEW, cut or platform.clock.now(), lambda *step: None)
     plan = resolve(platform.library(), "tapping:n")
-    found = read_online_features(platform, plan, {"card": "c1"}, None, False)
+    found = read_online_features(platform, plan, [{"card": "c1"}], None, False)[0]
     assert found["values"] == {"tapping__n": 4}
