@@ -59,6 +59,7 @@ metrics:
 serving:
   replicas: auto                # auto: 2; on loopback 1 until load or a model of tier 1 or 2 needs 2
   max_replicas: 0               # enables autoscaling if larger than replicas
+  min_free_cores: 0.5           # on a single machine, load adds a replica only if this much of a core is free
   replica_cpus: 0.5             # logical CPUs that a replica reserves
   max_in_flight: 256            # concurrent requests per replica
   own_tiers: ""                 # tiers with dedicated replicas, such as "1,4"

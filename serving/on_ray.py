@@ -235,7 +235,7 @@ def deploy(
     num_cpus: float = 0.5,
     max_in_flight: int = 256,
     is_spread: bool = False,
-    is_single_machine: bool = False,
+    min_free_cores: float = 0,
     is_pool_reserved: bool = False,
     is_awaited: bool = True,
     needs: ReplicaResources = NO_RESOURCES,
@@ -258,7 +258,7 @@ def deploy(
         replicas, max_replicas, redundant_replicas = limits.minimum or 1, limits.maximum, 0
     is_fixed_size = max_replicas <= replicas
     config = autoscaling_config(
-        replicas, max_replicas, redundant_replicas, limits.delay_us / SECOND, is_single_machine
+        replicas, max_replicas, redundant_replicas, limits.delay_us / SECOND, min_free_cores
     )
     options: dict[str, Any] = {"autoscaling_config": config}
     if is_dedicated:

@@ -179,6 +179,7 @@ class ServingSettings(SettingsGroup):
 
     replicas: Annotated[int, Field(ge=1)] | Literal["auto"]
     max_replicas: Annotated[int, Field(ge=0)]
+    min_free_cores: Annotated[float, Field(ge=0, le=1)]
     replica_cpus: Annotated[float, Field(gt=0)]
     max_in_flight: Annotated[int, Field(ge=1)]
     own_tiers: Annotated[

@@ -19,8 +19,6 @@ QUEUE_METRIC = "tondo_queue_pressure"
 """The metric for queueing, as a multiple of the tolerated amount."""
 FREE_CORES_METRIC = "tondo_free_cores"
 """The metric for the cores of a replica's machine that are idle, or do only background work."""
-_MIN_FREE_CORES = 0.5
-"""With fewer, another replica takes from the others what it adds, and splits their batches."""
 _LOW_PRESSURE = 0.25
 """The queue pressure below which a replica can be removed without being needed again at once."""
 TARGET_LOAD = 0.6
@@ -79,7 +77,8 @@ class ByBusyTime:
     """An autoscaling policy for Serve. Delays are in seconds.
 
     Important models get at least ``redundant`` replicas, so that they survive the loss of one.
-    On a single machine, load adds a replica only if there is a core for it.
+    Load adds a replica only if ``min_free_cores`` are free for it. With fewer, it would take from
+    the others what it adds, and split their batches.
     """
 
     def __init__(
@@ -87,9 +86,9 @@ class ByBusyTime:
         up_s: float = 10.0,
         down_s: float = 300.0,
         redundant: int = 0,
-        is_single_machine: bool = False,
+        min_free_cores: float = 0,
     ) -> None:
-        self._is_single_machine = is_single_machine
+        self._min_free_cores = min_free_cores
         self._up_s = up_s
         self._down_s = down_s
         self._redundant_replicas = redundant
@@ -107,8 +106,8 @@ class ByBusyTime:
         if any(context.aggregated_metrics.get(IMPORTANT_MODEL_METRIC, {}).values()):
             minimum = max(minimum, self._redundant_replicas)
         free_cores = context.aggregated_metrics.get(FREE_CORES_METRIC)
-        if self._is_single_machine and free_cores:
-            room = math.floor(min(free_cores.values()) + 1 - _MIN_FREE_CORES)
+        if self._min_free_cores and free_cores:
+            room = math.floor(min(free_cores.values()) + 1 - self._min_free_cores)
             maximum = min(maximum, max(minimum, current_count, len(free_cores) + room))
         pressures = context.aggregated_metrics.get(QUEUE_METRIC, {})
         minimum = max(minimum, replicas_for_queueing(pressures.values()))

@@ -32,13 +32,13 @@ def autoscaling_config(
     max_replicas: int,
     redundant_replicas: int,
     downscale_delay_s: float,
-    is_single_machine: bool = False,
+    min_free_cores: float = 0,
 ) -> AutoscalingConfig:
     """Returns Serve's configuration for scaling with ``ByBusyTime``."""
     arguments = {
         "down_s": downscale_delay_s,
         "redundant": redundant_replicas,
-        "is_single_machine": is_single_machine,
+        "min_free_cores": min_free_cores,
     }
     return AutoscalingConfig(
         min_replicas=min_replicas,

@@ -61,6 +61,7 @@ class SharedPlatform:
         self.stop()
         settings = {
             "TONDO_SERVING_OWN_TIERS": "1",  # the shop is of tier 2
+            "TONDO_SERVING_MIN_FREE_CORES": "0",  # scaling must not depend on what else runs
             "TONDO_HTTP_API": "on",
             "TONDO_METRICS_PROMETHEUS_URL": f"http://127.0.0.1:{free_port()}",
             "TONDO_TRACES_URL": traces_url,

@@ -44,13 +44,13 @@ def test_load_adds_replicas_and_its_end_takes_them_away() -> None:
 )
 def test_a_single_machine_gets_only_replicas_that_have_a_core(free_cores, replicas):
     scaled = Scaled()
-    scaled.policy, scaled.free_cores = ByBusyTime(is_single_machine=True), free_cores
+    scaled.policy, scaled.free_cores = ByBusyTime(min_free_cores=0.5), free_cores
     assert [scaled.after(10, 99.0, queue=2) for _ in range(3)] == [1, replicas, replicas]
 
 
 def test_a_full_machine_keeps_its_replicas_and_their_redundancy():
     scaled = Scaled()
-    scaled.policy = ByBusyTime(redundant=2, is_single_machine=True)
+    scaled.policy = ByBusyTime(redundant=2, min_free_cores=0.5)
     assert [scaled.after(10, 1.0, important=1) for _ in range(2)][-1] == 2
     assert [scaled.after(600, 1.0, 1.0) for _ in range(2)] == [2, 2]
 

@@ -666,7 +666,8 @@ def _deploy_predictors(
             # Serve restarts replicas when their maximum per node changes. With limits that can
             # change at any time, its own best-effort spreading has to do.
             is_spread=limits.maximum is None and _can_spread(resources),
-            is_single_machine=cluster is not None and cluster.is_managed,
+            # A cluster can start the replica on another node.
+            min_free_cores=settings.min_free_cores if cluster and cluster.is_managed else 0,
             is_pool_reserved=settings.reserved_pool,
             is_awaited=wait,
             needs=resources,
