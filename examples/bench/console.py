@@ -8,9 +8,7 @@ time per prediction with and without console users.
 from __future__ import annotations
 
 import importlib.util
-import multiprocessing
 import shutil
-import socket
 import tempfile
 import threading
 import time
@@ -26,10 +24,10 @@ from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Resource, make, resource_from_definition
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform, platform_at
+from tondo.examples.bench.control_api import run_control_api
 from tondo.examples.bench.cpu import measure_cpu, serving_processes, total_cpu_seconds
 from tondo.examples.bench.deployed import deployed_target
 from tondo.examples.bench.load import OpenLoopLoad, run_open_loop
-from tondo.examples.bench.processes import HOST
 from tondo.examples.bench.report import Json, build_report, resolve_size
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, hours, mean
 from tondo.training.gallery import Metric, ModelVersion
@@ -123,7 +121,7 @@ def _measure_pages(model_count: int, repeats: int) -> Json:
         platform = platform_at(Path(folder))
         populate_platform(platform, model_count)
         key = platform.keys().create("bench", role="operator")
-        with _run_api(platform) as (url, process), _create_client(url, key) as client:
+        with run_control_api(platform) as (url, process), _create_client(url, key) as client:
             pages = {
                 name: _time_page(client, path, process, repeats) for name, path in _PAGES.items()
             }
@@ -176,31 +174,6 @@ def _time_first_paint(url: str, key: str, repeats: int) -> Json | None:
             medians[name] = round(float(np.median(times_ms)), 1)
         browser.close()
     return medians
-
-
-@contextmanager
-def _run_api(platform: Platform) -> Iterator[tuple[str, psutil.Process]]:
-    """Runs the control API in a separate process; yields its URL and the process."""
-    with socket.create_server((HOST, 0)) as listener:
-        # A fresh interpreter, so that its memory is that of a server alone.
-        process = multiprocessing.get_context("spawn").Process(
-            target=_serve, args=(platform.home.root, listener), daemon=True
-        )
-        process.start()
-        try:
-            yield f"http://{HOST}:{listener.getsockname()[1]}", psutil.Process(process.pid)
-        finally:
-            process.terminate()
-            process.join()
-
-
-def _serve(home: Path, listener: socket.socket) -> None:
-    import uvicorn
-
-    from tondo.app.api.application import build_app
-
-    server = uvicorn.Server(uvicorn.Config(build_app(platform_at(home)), log_level="warning"))
-    server.run(sockets=[listener])
 
 
 def _measure_viewer_overhead(platform: Platform, cluster: Cluster) -> Json:

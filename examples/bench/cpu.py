@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 import psutil
@@ -40,6 +42,15 @@ def total_cpu_seconds(group: ProcessGroup) -> float:
     """Returns the total CPU seconds that the processes have used."""
     times = [process.cpu_times() for process in group]
     return sum(cpu_time.user + cpu_time.system for cpu_time in times)
+
+
+def descendants_cpu_seconds() -> float:
+    """Returns the CPU time of this process's descendants, whether running or finished."""
+    seconds = sum(os.times()[2:4])
+    for process in psutil.Process().children(recursive=True):
+        with suppress(psutil.NoSuchProcess):
+            seconds += sum(process.cpu_times()[:4])
+    return seconds
 
 
 def steal_time_s() -> float:

@@ -13,6 +13,7 @@ from tondo.features.values.naming import did_you_mean
 BASELINES = {
     "audit": "the same requests with audit.reads off",
     "blocks": "XGBoost on ready rows; uvicorn with ONNX Runtime, both saturated; Feast",
+    "breadth": "the target of each ratio",
     "cache": "the theoretical hit rate of a TTL cache",
     "code": "calling the function directly; Feast; plain DuckDB and Ray Data",
     "console": "the same pages with one model",

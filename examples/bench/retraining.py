@@ -12,7 +12,6 @@ import statistics
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
@@ -20,13 +19,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 import numpy as np
-import psutil
 import pyarrow as pa
 import xgboost
 
 from tondo import features as f
 from tondo.app.client.local import local_store
 from tondo.app.client.store import Store
+from tondo.examples.bench.cpu import descendants_cpu_seconds
 from tondo.examples.bench.temporary_stores import open_installation
 from tondo.examples.demo.plain import fit_booster
 from tondo.features.offline.retrieval.splits import select_split
@@ -196,10 +195,4 @@ def _measure(train: Callable[[int], float], experiment: int) -> _Timing:
 
 
 def _cpu_seconds() -> float:
-    """Returns the CPU time of this process and its descendants, whether running or finished."""
-    seconds = 0.0
-    for process in (psutil.Process(), *psutil.Process().children(recursive=True)):
-        with suppress(psutil.NoSuchProcess):
-            times = process.cpu_times()
-            seconds += times.user + times.system + times.children_user + times.children_system
-    return seconds
+    return time.process_time() + descendants_cpu_seconds()

@@ -36,6 +36,7 @@ from tondo.examples.bench.training_loops import compare_network, compare_search
         pytest.param("growth", 200, marks=pytest.mark.thorough),
         pytest.param("wide", 100, marks=pytest.mark.thorough),
         pytest.param("replay", 10_000, marks=pytest.mark.thorough),
+        pytest.param("breadth", 10, marks=pytest.mark.release),
         pytest.param("code", 1_000, marks=pytest.mark.release),
         pytest.param("console", 1, marks=pytest.mark.release),
         pytest.param("ingest", 1_000, marks=pytest.mark.release),

@@ -1,0 +1,84 @@
+"""Measures the CPU time of a call, in all processes that work for it."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+import time
+import warnings
+from collections.abc import Callable, Collection, Mapping
+from contextlib import ExitStack
+from functools import partial
+
+import tondo
+from tondo.app.installation.compose import platform_at
+from tondo.examples.bench.breadth.cases import Case
+from tondo.examples.bench.breadth.company import Company
+from tondo.examples.bench.control_api import run_control_api
+from tondo.examples.bench.cpu import descendants_cpu_seconds
+from tondo.examples.bench.sandbox import create_sandbox
+
+INTERFACES, BASELINE = ("open", "connect", "command"), "baseline"
+_MIN_S = 0.3
+"""Quick calls are repeated for this long, since other processes' times are in steps of 10 ms."""
+
+type Timings = dict[str, dict[str, float]]
+"""CPU milliseconds, by case and interface."""
+
+
+def time_cases(company: Company, interfaces: Collection[str], cases: Mapping[str, Case]) -> Timings:
+    """Times each case through the interfaces that have it, and its baseline."""
+    timings: Timings = {}
+    with ExitStack() as stack:
+        stack.enter_context(warnings.catch_warnings(action="ignore"))
+        stores = {"open": company.store} if "open" in interfaces else {}
+        if "connect" in interfaces:
+            platform = platform_at(company.home)
+            url, _ = stack.enter_context(run_control_api(platform))
+            key = platform.keys().create("bench", role="operator")
+            stores["connect"] = tondo.connect(url, key, project="bench")
+        run_command = partial(_run_command, create_sandbox(company.home.parent).run)
+        for name, case in cases.items():
+            calls: dict[str, Callable[[Company], object]] = {
+                interface: partial(case.call, store)
+                for interface, store in stores.items()
+                if case.call and (interface == "open" or not case.is_local)
+            }
+            if case.command and "command" in interfaces:
+                calls["command"] = partial(run_command, case.command)
+            if case.baseline:
+                calls[BASELINE] = case.baseline
+            timings[name] = {
+                interface: _cpu_ms(company, case, call, is_warmed=interface != "command")
+                for interface, call in calls.items()
+            }
+            print(f"  {name}: {timings[name]}", file=sys.stderr)
+    return timings
+
+
+def _run_command(run: Callable[..., str], command: str, company: Company) -> None:
+    words = shlex.split(command.format(c=company))
+    run("tondo.app.cli", *words, subfolder=company.project.name)
+
+
+def _cpu_ms(
+    company: Company, case: Case, call: Callable[[Company], object], *, is_warmed: bool
+) -> float:
+    """Returns a call's mean CPU time. A quick first call is left out, since it fills caches."""
+
+    def measure(min_s: float) -> float:
+        company.advance()
+        if case.prepare:
+            case.prepare(company)
+        others_s, own_s, start = descendants_cpu_seconds(), time.process_time(), time.monotonic()
+        call(company)
+        count = 1
+        while not case.prepare and time.monotonic() - start < min_s:
+            company.advance()
+            call(company)
+            count += 1
+        own_s = time.process_time() - own_s
+        return (own_s + descendants_cpu_seconds() - others_s) / count
+
+    first_s = measure(0)
+    return round(1_000 * (measure(_MIN_S) if is_warmed and first_s < 3 else first_s), 2)
