@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, fields, replace
+from functools import lru_cache
 from typing import Any
 
 from tondo.features.definitions.expectations import Expect
@@ -307,9 +308,9 @@ class _DefinitionIndex:
         return Units(view.request, self.resolve_quantities(feature_refs, (*path, view.name)))
 
     def _view_units(self, view: _View, path: tuple[str, ...]) -> Units:
-        units = self._input_units(view, path)
-        units.convert_all(view.name, view.features, view.evaluation_order())
-        return units
+        if isinstance(view, FeatureView):
+            return _feature_view_units(_SameView(view))
+        return _with_features(self._input_units(view, path), view)
 
     def resolve_quantities(
         self, refs: Collection[str], path: tuple[str, ...] = ()
@@ -326,6 +327,30 @@ class _DefinitionIndex:
                 features = self._view_units(view, path).features
                 quantities |= {ref: features[feature]} if feature in features else {}
         return quantities
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _SameView:
+    """Compares by identity, since comparing contents costs about as much as checking them."""
+
+    view: FeatureView
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _SameView) and self.view is other.view
+
+    def __hash__(self) -> int:
+        return id(self.view)
+
+
+@lru_cache(maxsize=8_192)
+def _feature_view_units(key: _SameView) -> Units:
+    """Cached, because every plan checks all views, and the result depends only on the view."""
+    return _with_features(_source_units(key.view.source), key.view)
+
+
+def _with_features(units: Units, view: _View) -> Units:
+    units.convert_all(view.name, view.features, view.evaluation_order())
+    return units
 
 
 def _source_units(source: Source) -> Units:
