@@ -43,6 +43,16 @@ class _Applied:
             add(definition)
         return definitions
 
+    @cached_property
+    def sources(self) -> list[Source] | None:
+        """The sources, without parsing all views. None if one exists only inside of those."""
+        own = (each for (kind, _), each in self.resources.items() if kind is Source)
+        nested = (each for source in extract_definitions(own) for each in _with_nested(source))
+        sources = {each.name: each for each in nested if isinstance(each, Source)}
+        stored = (each.spec["definition"] for each in self.resources.values())
+        is_complete = all(name in sources for data in stored for name in _source_names(data))
+        return [*sources.values()] if is_complete else None
+
     def with_schemas(self, schemas: Schemas) -> _Definitions:
         if not schemas:
             return self.definitions
@@ -70,6 +80,13 @@ class AppliedLibrary(Library):
     @cached_property
     def _previous_views(self) -> list[FeatureView]:  # type: ignore[override]
         return extract_views(self._applied.replaced)
+
+    def sources(self) -> list[Source]:
+        """All sources."""
+        if (sources := self._applied.sources) is None:
+            return super().sources()
+        schemas = self._schemas_of(sources)
+        return [with_schema(each, schemas) for each in sources] if schemas else [*sources]
 
     def _find(self, name: str, *kinds: type) -> Definition | None:
         for key in () if "_definitions" in vars(self) else ((kind, name) for kind in kinds):
@@ -99,3 +116,12 @@ def _with_nested(definition: Definition) -> Iterator[Definition]:
     yield definition
     for dependency in dependencies(definition):
         yield from _with_nested(dependency)
+
+
+def _source_names(data: Any) -> Iterator[str]:
+    """Yields the sources of a serialized view, or of those that a role or a service contains."""
+    if isinstance(data, dict):
+        if "source" in data:
+            yield data["source"]["name"]
+        for member in (data.get("view"), *data.get("views", ())):
+            yield from _source_names(member)

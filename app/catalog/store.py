@@ -173,17 +173,20 @@ class Catalog:
             rows = self._db.execute(query, kinds).fetchall()
         return {f"{kind}/{name}": created_at for kind, name, created_at in rows}
 
-    def revision(self) -> str:
-        """Returns a token that changes whenever a resource changes, ignoring status updates.
+    def revision(self, *kinds: str) -> str:
+        """Returns a token that changes with the resources of these kinds (default: all).
 
-        It has the hash of the history, so catalogs with the same token have the same resources.
+        Statuses and audit notes do not count. The token has the hash of the history, so catalogs
+        with the same token have the same resources.
         """
-        query = (
-            "SELECT position, hash FROM events WHERE action != $1 ORDER BY position DESC LIMIT 1"
-        )
-        with self._lock():
-            latest_event = self._db.execute(query, (PHASE_ACTION,)).fetchone()
-            return "{}.{}".format(*latest_event) if latest_event else ""
+        return self.reuse(ordered := sorted({*kinds} or KINDS), Catalog._read_revision, *ordered)
+
+    def _read_revision(self, *kinds: str) -> str:
+        # || keeps SQLite from using the index of kinds, which would sort all their events.
+        query = f"""SELECT position, hash FROM events WHERE action IN ('create', 'update', 'delete')
+            AND kind || '' IN ({placeholders(len(kinds))}) ORDER BY position DESC LIMIT 1"""
+        last_change = self._db.execute(query, kinds).fetchone()
+        return "{}.{}".format(*last_change) if last_change else ""
 
     def list_by_prefix(self, kind: str, prefix: str, since: int = 0) -> tuple[StoredResource, ...]:
         """Returns the resources of a kind whose names start with ``prefix``, sorted by name.

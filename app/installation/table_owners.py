@@ -139,10 +139,13 @@ class _TableOwners:
             for resource in (*resources, *former_sources)
             if resource.kind == "Source" and resource.spec["definition"].get("derived")
         }
-        self.logs = {
-            table_name(name): project
-            for name, project in prediction_log_projects(resources).items()
-        }
+        self._resources = resources
+
+    @cached_property
+    def logs(self) -> dict[str, str]:
+        """The project of each prediction log's table."""
+        projects = prediction_log_projects(self._resources)
+        return {table_name(name): project for name, project in projects.items()}
 
     def source_owners(self, table: str) -> set[str]:
         """Returns the projects whose sources use the table, falling back to its previous owner."""

@@ -91,9 +91,12 @@ def list_changes(
     ``since`` is a time or a duration before now. Raises BadInput if either is invalid.
     """
     subject, start = _normalize_subject(target), _parse_since(since, platform.clock.now())
+    kind, is_resource, _ = subject.partition("/")
     with platform.catalog() as catalog, platform.gallery() as gallery:
-        entries = attribute_to_trainers(catalog, cast(Audit, gallery).entries())
-        events = catalog.events(since=start)
+        entries = attribute_to_trainers(
+            catalog, () if is_resource else cast(Audit, gallery).entries()
+        )
+        events = catalog.events(kind if is_resource else None, since=start)
         outcomes = latest_outcomes(events, catalog.list("Rule"))
     event_rows = [
         event_to_row(e, outcomes.get(e.position, "")) for e in events if is_deliberate_change(e)

@@ -31,6 +31,8 @@ from tondo.serving.prediction_logs.buffer import base_table_name, table_name
 
 _EVENT_SAMPLE_SIZE = 32
 
+_OWNING_KINDS = ("Chain", "ModelFamily", "Source")
+
 
 @dataclass(frozen=True, slots=True)
 class _LogPartition:
@@ -75,7 +77,7 @@ class _ProjectDataSources:
     @classmethod
     def read(cls, catalog: Catalog, project: str) -> _ProjectDataSources:
         revision, current_sources = (
-            catalog.revision(),
+            catalog.revision(*_OWNING_KINDS),
             _sources_with_projects(catalog.resources("Source")),
         )
         sources = [*_sources_with_projects(catalog.replaced("Source")), *current_sources]
@@ -158,7 +160,7 @@ class UsageMeter:
     def _load_definitions(self, project: str) -> _ProjectDataSources:
         with self._platform.catalog() as catalog:
             definitions = self._definitions.get(project)
-            if definitions is None or definitions.revision != catalog.revision():
+            if definitions is None or definitions.revision != catalog.revision(*_OWNING_KINDS):
                 definitions = self._definitions[project] = _ProjectDataSources.read(
                     catalog, project
                 )

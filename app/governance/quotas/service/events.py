@@ -44,8 +44,8 @@ class EventQuotas:
         self._trackers: dict[str, _QuotaTracker] = {}
 
     def for_project(self, catalog: Catalog, project: str) -> DataQuotas:
-        """Returns a project's data quotas. The result is cached until the catalog changes."""
-        revision, cache_entry = catalog.revision(), self._quotas.get(project)
+        """Returns a project's data quotas. The result is cached until a quota changes."""
+        revision, cache_entry = catalog.revision("Quota"), self._quotas.get(project)
         if cache_entry is None or cache_entry[0] != revision:
             quotas = project_data_quotas(catalog.resources("Quota"), project)
             cache_entry = self._quotas[project] = (revision, quotas)

@@ -24,6 +24,7 @@ from tondo.app.models.registry.results import ModelPruningCandidate, ModelPrunin
 from tondo.app.models.runs import refresh_run_state
 from tondo.app.times import format_time
 from tondo.features.durations import DAY
+from tondo.serving.prediction_logs.buffer import base_table_name, table_name
 from tondo.training.gallery import Gallery, ModelVersion, having, reasons_to_keep
 
 _BATCH_SIZE = 1_000
@@ -183,7 +184,9 @@ def _usage_lookup(platform: MetadataAndLake) -> Callable[[ModelVersion], str]:
     families = {
         DeploymentSpec.model_validate(spec).served_name: spec["family"] for spec in deployment_specs
     }
-    has_served = cache(partial(logged_version_filter, platform.lake()))
+    lake = platform.lake()
+    has_served = cache(partial(logged_version_filter, lake))
+    logs = {name for table in lake.tables() for name in (table, base_table_name(table))}
     consumers: dict[Any, str] = {}
     """Maps a (family, version) pair or a package digest to the resource that uses it."""
     for stored_resource in resources:
@@ -201,7 +204,9 @@ def _usage_lookup(platform: MetadataAndLake) -> Callable[[ModelVersion], str]:
             or consumers.get((version.family, version.version))
             or consumers.get(version.digest)
         )
-        return consumer or ("logged answers" if has_served(version.family)(version.version) else "")
+        if consumer or table_name(version.family) not in logs:
+            return consumer or ""
+        return "logged answers" if has_served(version.family)(version.version) else ""
 
     return find_usage
 

@@ -158,9 +158,9 @@ class OutageDetector:
         return stream_problems
 
     def _desired_workers(self) -> list[str]:
-        """Returns the expected stream worker names, cached per catalog revision."""
+        """Returns the expected stream worker names, cached until a source changes."""
         with self.platform.catalog() as catalog:
-            revision = catalog.revision()
+            revision = catalog.revision("Source")
             if self._cached_workers is None or self._cached_workers[0] != revision:
                 sources = (
                     r.definition for r in streaming_sources(catalog.resources("Source")).values()

@@ -42,8 +42,7 @@ def _remaining_steps(
     """
 
     def visible_resources(kind: str) -> list[Resource]:
-        resources = (stored.resource for stored in catalog.list(kind))
-        return [resource for resource in resources if caller.may(Role.VIEWER, resource.project)]
+        return [each for each in catalog.resources(kind) if caller.may(Role.VIEWER, each.project)]
 
     family_projects = {
         resource.name: resource.project for resource in visible_resources("ModelFamily")

@@ -78,7 +78,7 @@ def _finding_state(row: StatusRow) -> str:
 def _subject_projects(platform: MetadataStores, rows: Sequence[StatusRow]) -> Mapping[str, str]:
     """Maps each resource that a status row can refer to (its subject) to the owning project."""
     with platform.catalog() as catalog:
-        resources = [stored.resource for stored in catalog.list()]
+        resources = catalog.resources()
     family_projects = projects_by_family(platform)
     projects = {
         resource.address: resource_project(resource, family_projects) for resource in resources

@@ -10,7 +10,7 @@ from threading import Thread
 from typing import Any
 
 from tondo.app.catalog.resources import StoredResource
-from tondo.app.catalog.served_models import deployed_models, services_by_family
+from tondo.app.catalog.served_models import deployed_models, served_models
 from tondo.app.cluster.lifecycle import cluster_processes, total_private_memory
 from tondo.app.data.features import placement_problems
 from tondo.app.data.streams import StreamWorkerHealth, report_held_views
@@ -21,7 +21,6 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import nodes_without_home
 from tondo.app.installation.services import Service, enabled_services, running_services
 from tondo.app.installation.settings import Settings
-from tondo.app.installation.stores.online import OnlineStores
 from tondo.app.monitoring.diagnostics.results.status import DRAINING_PREFIX, ProcessStatus
 from tondo.app.monitoring.diagnostics.service.next_step import views_to_materialize
 from tondo.app.serving.deployments import not_serving_reason
@@ -87,11 +86,11 @@ def status(platform: Platform) -> list[StatusRow]:
     """Returns the status of every process and deployment, even if the cluster is unreachable."""
     cluster = read_cluster(platform.home.cluster)
     with platform.catalog() as catalog:
-        stored_resources = catalog.list()
-    library = platform.library()
-    view_rows = _unmaterialized_view_rows(platform, library, stored_resources)
-    view_rows += _placement_rows(platform)
-    deployments = [each for each in stored_resources if each.resource.kind == "Deployment"]
+        deployments = catalog.list("Deployment")
+        families = {each.resource.spec["family"] for each in deployments}
+        stored = (catalog.find("ModelFamily", family) for family in families)
+        services = {each.resource.spec["service"] for each in stored if each}
+    view_rows = [*_unmaterialized_view_rows(platform, services), *_placement_rows(platform)]
     snapshot = (
         _query_with_timeout(platform.home, platform.settings, cluster)
         if cluster and cluster.is_alive()
@@ -112,13 +111,13 @@ def status(platform: Platform) -> list[StatusRow]:
         *_dedicated_rows(platform.settings, snapshot, deployments),
         *_api_rows(platform.settings, snapshot),
         *_service_rows(platform.home, snapshot),
-        *_actor_rows(platform.settings, library, snapshot),
+        *_actor_rows(platform.settings, platform.library(), snapshot),
         *(
             StatusRow(job, "running", "running", subject=f"{JOB_SUBJECT_PREFIX}{job}")
             for job in snapshot.jobs
         ),
         *map(_deployment_row, deployments),
-        *_draining_rows(platform.home, stored_resources),
+        *_draining_rows(platform.home, deployments),
         *view_rows,
     ]
 
@@ -373,10 +372,10 @@ def _format_message_counts(health: StreamWorkerHealth) -> str:
     return f"{text} ({', '.join(details)})" if details else text
 
 
-def _draining_rows(home: Home, stored_resources: tuple[StoredResource, ...]) -> list[StatusRow]:
+def _draining_rows(home: Home, deployments: tuple[StoredResource, ...]) -> list[StatusRow]:
     """Returns rows for models that are still served after their deployment was deleted."""
     state = load_state(home.serving_state)
-    deployed_names = deployed_models(each.resource for each in stored_resources)
+    deployed_names = served_models(each.resource for each in deployments)
     models = () if state is None else state.models
     draining_versions = {
         m.name: m.version for m in models if m.name not in deployed_names and m.arm == CURRENT_ARM
@@ -405,15 +404,11 @@ def _deployment_row(deployment: StoredResource) -> StatusRow:
     return StatusRow(address, _format_reference(deployment), running_label, reason, address)
 
 
-def _unmaterialized_view_rows(
-    platform: OnlineStores, library: Library, stored_resources: tuple[StoredResource, ...]
-) -> list[StatusRow]:
-    """Returns a row for each unmaterialized view that a deployed model depends on."""
-    resources = [each.resource for each in stored_resources]
-    families = {r.spec["family"] for r in resources if r.kind == "Deployment"}
-    services = {
-        service for family, service in services_by_family(resources).items() if family in families
-    }
+def _unmaterialized_view_rows(platform: Platform, services: Collection[str]) -> list[StatusRow]:
+    """Returns a row for each unmaterialized view of the deployed models' feature services."""
+    if not services:
+        return []
+    library = platform.library()
     views = {
         v for service in services for v in views_to_materialize(platform.online(), library, service)
     }

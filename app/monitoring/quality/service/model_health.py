@@ -9,6 +9,7 @@ from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.production import gate_block_reason
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.served_models import deployed_models, project_specs
+from tondo.app.catalog.store import Catalog
 from tondo.app.installation.home import Home
 from tondo.app.installation.stores.metadata import MetadataStores
 from tondo.app.monitoring.quality.policy.model_health import (
@@ -23,6 +24,8 @@ from tondo.app.monitoring.slo import SLO_WINDOW, SloCounts, SloLedger, budget_us
 from tondo.features.offline.training_set import RECORD_FILE
 from tondo.training.gallery import ModelVersion
 
+_KINDS = ("Deployment", "ModelFamily", "Project")
+
 
 def model_health(platform: MetadataStores, family: str = "") -> list[ModelHealth]:
     """Returns the findings for one family's champion or all champions, least healthy first.
@@ -31,8 +34,7 @@ def model_health(platform: MetadataStores, family: str = "") -> list[ModelHealth
     """
     now, rows = platform.clock.now(), list[ModelHealth]()
     with platform.catalog() as catalog, platform.gallery() as gallery:
-        stored_resources = catalog.list("Deployment", "ModelFamily", "Project")
-        resources = {entry.resource.address: entry.resource for entry in stored_resources}
+        resources = catalog.reuse(_KINDS, _resources_by_address)
         monitor_phases = defaultdict[str, dict[str, str]](dict)
         for monitor in catalog.list("Monitor"):
             monitor_phases[monitor.resource.spec["family"]][monitor.resource.name] = (
@@ -51,6 +53,10 @@ def model_health(platform: MetadataStores, family: str = "") -> list[ModelHealth
             score = health_score(findings)
             rows.append({"model": version.name, "health": score, "findings": findings})
     return sorted(rows, key=lambda row: (row["health"], row["model"]))
+
+
+def _resources_by_address(catalog: Catalog) -> Mapping[str, Resource]:
+    return {resource.address: resource for resource in catalog.resources(*_KINDS)}
 
 
 def _find_owner(resources: Mapping[str, Resource], version: ModelVersion) -> str:

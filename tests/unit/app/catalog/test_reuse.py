@@ -116,6 +116,9 @@ def test_the_applied_library_equals_one_that_is_built_and_checked(catalog, seed)
             built.with_schemas(schemas),
             AppliedLibrary(catalog, lambda _, s=schemas: s),
         )
+        assert {each.name: each for each in library.sources()} == {
+            each.name: each for each in expected.sources()
+        }
         for each in random.sample(expected.definitions(), 8):
             assert getattr(library, getters[kind_of(each).__name__])(each.name) == each
         for whole in (library, pickle.loads(pickle.dumps(library))):
@@ -132,3 +135,21 @@ def test_a_lookup_parses_one_definition_and_reads_only_its_tables(catalog, monke
     assert library.view("v2").name == "v2"
     assert {key.data["name"] for key in parsed} <= {"v2", "s2"}
     assert [source.name for source in read] == ["s2"]
+
+
+def test_sources_are_listed_without_parsing_views_unless_one_is_only_there(catalog):
+    library = AppliedLibrary(catalog, lambda _: {})
+    names = {each.name for each in library.sources()}
+    assert "definitions" not in vars(library._applied)
+    view = replace(library.view("v1"), name="inner", source=replace(library.source("s1"), name="s"))
+    put(catalog, resource_from_definition(f.FeatureService("outer", [view.as_("r", {})])))
+    assert {each.name for each in AppliedLibrary(catalog, lambda _: {}).sources()} == {*names, "s"}
+
+
+def test_a_revision_changes_only_with_its_kinds(catalog):
+    before = catalog.revision(), catalog.revision("Source")
+    catalog.note("Source", "s1", "silence", "ann", {})
+    assert (catalog.revision(), catalog.revision("Source")) == before
+    put(catalog, resource_from_definition(f.Entity("other", key="other")))
+    assert catalog.revision() != before[0]
+    assert catalog.revision("Source") == before[1]

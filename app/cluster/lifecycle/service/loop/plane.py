@@ -149,9 +149,9 @@ class ControlPlane:
     def ask(self, command: str, arguments: Mapping[str, Any]) -> Any:
         """Runs a control service command and returns its result."""
         self.require_primary()
-        revision = self.catalog.revision()
+        position = self.catalog.position()
         result = self._service.ask(command, arguments)
-        if self.catalog.revision() != revision:
+        if self.catalog.position() != position:
             try:
                 self.after_change()
             except Exception as error:  # the change is stored, and the next step tries again
