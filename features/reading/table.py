@@ -30,7 +30,7 @@ from tondo.features.reading.type_inference import (
     json_array,
     to_logical_type,
 )
-from tondo.features.reading.typed_totals import total_row_findings
+from tondo.features.reading.typed_totals import TotalsFinder
 from tondo.features.reading.unnamed import name_columns
 from tondo.features.reading.workbook import SheetRows
 from tondo.features.values.dtypes import DType, from_arrow, to_arrow
@@ -90,12 +90,9 @@ def read_file_batches(
     """Yields the named columns of an open file in batches. Raises BadInput if it is corrupt."""
     with wrap_read_errors(reader.file):
         stored_names = {name: reader.stored_names.get(name, name) for name in names}
+        totals = TotalsFinder(reader.file.name)
         for batch in reader.read_batches([*stored_names.values()], groups):
-            remarks = (
-                ()
-                if isinstance(reader, TextTableReader)
-                else total_row_findings(reader.file.name, batch)
-            )
+            remarks = () if isinstance(reader, TextTableReader) else totals.findings(batch)
             columns = {name: batch.columns[stored] for name, stored in stored_names.items()}
             yield replace(batch, columns=columns, remarks=(*batch.remarks, *remarks))
 

@@ -30,11 +30,49 @@ _PROVING_TERMS = 10
 """From this many terms, a matching sum needs no label to be a proof."""
 
 
-def total_row_findings(file: str, batch: FileBatch) -> tuple[Finding, ...]:
-    """Returns a finding if some rows in a batch look like totals."""
-    if batch.rows <= _MIN_TERMS or len(batch.columns) < 2:
+class TotalsFinder:
+    """Inspects a file's batches in order, since its last row may add up all of them."""
+
+    def __init__(self, file: str) -> None:
+        self._file = file
+        self._earlier: dict[str, tuple[float, float]] = {}
+        """Each number column's sum and largest magnitude in the earlier batches."""
+
+    def findings(self, batch: FileBatch) -> tuple[Finding, ...]:
+        """Returns a finding if some rows in the next batch look like totals."""
+        if not batch.rows or len(batch.columns) < 2:
+            return ()
+        columns = {name: _to_array(values) for name, values in batch.columns.items()}
+        is_first = not self._earlier
+        matches = [
+            self._add_column(name, column)
+            for name, column in columns.items()
+            if arrow_type_kind(column.type) in _NUMERIC_KINDS
+        ]
+        last_cells = (column[-1:] for column in columns.values())
+        if any(matches) and not is_first and any(map(np.any, map(_missing_key_mask, last_cells))):
+            place = f"row {batch.first_row + batch.rows - 1}"
+            total = ExtraRow(place, TOTALS_ROW, "", is_kept=True, is_proven=True)
+            return tuple(describe_extra_rows(self._file, [total]))
+        return _batch_findings(self._file, batch, [*columns.values()])
+
+    def _add_column(self, name: str, column: pa.Array) -> bool:
+        """Adds the values, and returns whether the last is the sum of many before it."""
+        total, largest = self._earlier.get(name, (0.0, 0.0))
+        numbers = column.cast(pa.float64(), safe=False)
+        terms, last = numbers[:-1], numbers[-1].as_py() or 0.0
+        total += pc.sum(terms, min_count=0).as_py()
+        largest = max(largest, *(abs(end or 0.0) for end in pc.min_max(terms).as_py().values()))
+        self._earlier[name] = total + last, max(largest, abs(last))
+        has_many_terms = 0 < _PROVING_TERMS * largest <= abs(last) < math.inf
+        return has_many_terms and math.isclose(last, total, rel_tol=1e-6)
+
+
+def _batch_findings(
+    file: str, batch: FileBatch, columns: Sequence[pa.Array]
+) -> tuple[Finding, ...]:
+    if batch.rows <= _MIN_TERMS:
         return ()
-    columns = [_to_array(values) for values in batch.columns.values()]
     number_columns = [
         column for column in columns if arrow_type_kind(column.type) in _NUMERIC_KINDS
     ]
