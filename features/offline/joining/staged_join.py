@@ -56,7 +56,7 @@ from tondo.features.offline.joining.spine import spine_parts
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.offline.shuffle.exchange import read_partition, write_partitioned, write_parts
-from tondo.features.offline.tables.event_files import EventFiles, group_files, read_files
+from tondo.features.offline.tables.event_files import EventFiles, group_event_files, read_files
 from tondo.features.reading.batching import row_ranges
 from tondo.features.system.lake_files import is_local
 from tondo.features.user_code.failures import FailureExamples, collect_failures
@@ -330,7 +330,9 @@ def _find_duplicate_rows(
                 column for view in job.plan.views_of(name) for column in view.source_columns
             )
             columns, paths = source.deciding_columns(input_columns), list[str]()
-            for files in group_files(sources[name].files, job.task_rows or TASK_ROWS):
+            for files in group_event_files(
+                sources[name].files, columns, job.task_rows or TASK_ROWS
+            ):
                 paths.append(f"{job.folder}/ids-{name}-{len(paths)}.arrow")
                 chunks.append(IdChunk(source, columns, files, job.buckets, paths[-1]))
             for bucket in range(job.buckets if paths else 0):
@@ -371,7 +373,7 @@ def _event_chunks(
     for (source, _), views in views_by_key.items():
         columns = tuple(dict.fromkeys(name for view in views for name in view.source_columns))
         for chunk, files in enumerate(
-            group_files(sources[source].files, job.task_rows or TASK_ROWS)
+            group_event_files(sources[source].files, columns, job.task_rows or TASK_ROWS)
         ):
             yield EventChunk(views[0], columns, chunk, files, duplicate_files.get(source, ()))
 

@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.shuffle.exchange import open_partition
-from tondo.features.reading.batching import row_ranges
+from tondo.features.reading.batching import BATCH_BYTES, row_ranges
 from tondo.features.system.lake_files import read_with_prefetch, resolve_file_system
 from tondo.features.values.dtypes import to_arrow
 
@@ -77,6 +77,22 @@ def group_files(files: Sequence[Any], max_rows: int) -> Iterator[tuple[Any, ...]
     sizes = [getattr(file, "decoded_bytes", 0) for file in files]
     for part in row_ranges([file.rows for file in files], max_rows, sizes):
         yield tuple(files[part.start : part.stop])
+
+
+def group_event_files(
+    files: Sequence[EventFile], columns: Sequence[str], max_rows: int
+) -> Iterator[tuple[EventFile, ...]]:
+    """Like ``group_files``, but a batch of these columns is also limited in size.
+
+    The width of a row comes from a sample, since metadata counts a repeated text only once.
+    """
+    if len(files) > 1 and sum(file.rows for file in files) > _SMALL_FILE_ROWS:
+        file_system, path = resolve_file_system(max(files, key=lambda file: file.rows).path)
+        with pq.ParquetFile(path, filesystem=file_system) as parquet:
+            names = [*match_stored_names(columns, {*parquet.schema_arrow.names})]
+            sample = next(parquet.iter_batches(_SAMPLE_ROWS, columns=names, use_threads=False))
+        max_rows = min(max_rows, BATCH_BYTES * sample.num_rows // max(sample.nbytes, 1))
+    return group_files(files, max_rows)
 
 
 def read_files(
@@ -143,5 +159,6 @@ def escape_name(name: str) -> str:
     return "".join(itertools.starmap(escape, enumerate(name)))
 
 
+_SAMPLE_ROWS = 1_024
 _SMALL_FILE_ROWS = 100_000
 """Up to this size, handing a file's columns to other threads costs more time than it saves."""

@@ -15,7 +15,7 @@ from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.offline.tables.event_files import EventFile, group_files, iter_file_tables
+from tondo.features.offline.tables.event_files import EventFile, group_event_files, iter_file_tables
 from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.online.loading.cell_errors import CellErrors
 from tondo.features.online.loading.cell_tasks import CellTasks, compute_cells_with_spill
@@ -135,4 +135,5 @@ def _plan_lake_chunks(
     if is_local(files[0].path) and not is_local(folder):  # the nodes share no disk
         return []
     schema = LakeEvents(lake, source.table).scan(0, event_columns(view)).schema
-    return [_LakeChunk(source, group, schema, cut) for group in group_files(files, IN_MEMORY_ROWS)]
+    groups = group_event_files(files, schema.names, IN_MEMORY_ROWS)
+    return [_LakeChunk(source, group, schema, cut) for group in groups]

@@ -70,3 +70,12 @@ def test_small_files_are_read_together(files: list[EventFile]) -> None:
         [900_000],
         [1],
     ]
+
+
+def test_long_texts_make_smaller_groups_although_their_files_are_small(tmp_path):
+    columns = {"short": pa.repeat("a", 60_000), "long": pa.repeat("a" * 500, 60_000)}
+    pq.write_table(pa.table(columns), path := tmp_path / "rows.parquet")
+    files = [EventFile(str(path), 60_000)] * 6
+    for name, sizes in (("short", [6]), ("long", [2, 2, 2])):
+        groups = event_files.group_event_files(files, [name, "added later"], 500_000)
+        assert [*map(len, groups)] == sizes
