@@ -53,6 +53,12 @@ def descendants_cpu_seconds() -> float:
     return seconds
 
 
+def machine_cpu_seconds() -> float:
+    """Returns the CPU time of all processes since the machine started."""
+    times = psutil.cpu_times()
+    return float(times.user + times.nice + times.system)
+
+
 def steal_time_s() -> float:
     """Returns this virtual machine's CPU steal time since boot, in seconds.
 

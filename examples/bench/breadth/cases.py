@@ -78,10 +78,11 @@ _OUT, _SPINE = "--out ../{c.number}.parquet", "--spine {c.spine}"
 CASES: Mapping[str, Case] = {
     # Definitions and resources
     "plan": _of_all(lambda s, c: s.plan(c.project), "plan .", _edit, baselines.import_files),
-    "diff": _of_all(lambda s, c: s.diff(c.project), "diff .", _edit, baselines.import_files),
     "apply": _of_all(
         lambda s, c: s.apply(c.project), "apply . --yes", _edit, baselines.import_files
     ),
+    # It has nothing to show, since the command would then exit with 1.
+    "diff": _of_all(lambda s, c: s.diff(c.project), "diff .", None, baselines.import_files),
     "undo": Case(
         lambda s, c: s.undo("FeatureView", "v0_9"), "undo FeatureView/v0_9 --yes", _apply_edit
     ),
@@ -239,7 +240,9 @@ CASES: Mapping[str, Case] = {
     "materialize new rows": _of_rows(
         lambda s, c: s.materialize("v0_0"), "features materialize v0_0", _load_events
     ),
-    "request_erasure": _of_rows(None, "features erase customer --key id=c{c.number} --yes"),
+    "request_erasure": _of_rows(
+        None, "features erase customer --key id=c{c.number} --across-projects --yes"
+    ),
 }
 """Each name starts with that of an operation."""
 

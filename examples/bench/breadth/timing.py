@@ -6,8 +6,8 @@ import shlex
 import sys
 import time
 import warnings
-from collections.abc import Callable, Collection, Mapping
-from contextlib import ExitStack
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
 from functools import partial
 
 import tondo
@@ -15,12 +15,13 @@ from tondo.app.installation.compose import platform_at
 from tondo.examples.bench.breadth.cases import Case
 from tondo.examples.bench.breadth.company import Company
 from tondo.examples.bench.control_api import run_control_api
-from tondo.examples.bench.cpu import descendants_cpu_seconds
+from tondo.examples.bench.cpu import descendants_cpu_seconds, machine_cpu_seconds
 from tondo.examples.bench.sandbox import create_sandbox
 
 INTERFACES, BASELINE = ("open", "connect", "command"), "baseline"
 _MIN_S = 0.3
 """Quick calls are repeated for this long, since other processes' times are in steps of 10 ms."""
+_MAX_REPEATED_S = 15
 
 type Timings = dict[str, dict[str, float]]
 """CPU milliseconds, by case and interface."""
@@ -49,7 +50,7 @@ def time_cases(company: Company, interfaces: Collection[str], cases: Mapping[str
             if case.baseline:
                 calls[BASELINE] = case.baseline
             timings[name] = {
-                interface: _cpu_ms(company, case, call, is_warmed=interface != "command")
+                interface: _cpu_ms(company, case, call, interface)
                 for interface, call in calls.items()
             }
             print(f"  {name}: {timings[name]}", file=sys.stderr)
@@ -62,23 +63,37 @@ def _run_command(run: Callable[..., str], command: str, company: Company) -> Non
 
 
 def _cpu_ms(
-    company: Company, case: Case, call: Callable[[Company], object], *, is_warmed: bool
+    company: Company, case: Case, call: Callable[[Company], object], interface: str
 ) -> float:
-    """Returns a call's mean CPU time. A quick first call is left out, since it fills caches."""
+    """Returns a call's mean CPU time. A process's first call is left out, unless it is slow."""
 
     def measure(min_s: float) -> float:
         company.advance()
         if case.prepare:
             case.prepare(company)
-        others_s, own_s, start = descendants_cpu_seconds(), time.process_time(), time.monotonic()
-        call(company)
-        count = 1
-        while not case.prepare and time.monotonic() - start < min_s:
-            company.advance()
+        with _cpu_meter(interface) as seconds:
+            start, count = time.monotonic(), 1
             call(company)
-            count += 1
-        own_s = time.process_time() - own_s
-        return (own_s + descendants_cpu_seconds() - others_s) / count
+            while not case.prepare and time.monotonic() - start < min_s:
+                company.advance()
+                call(company)
+                count += 1
+        return sum(seconds) / count
 
     first_s = measure(0)
-    return round(1_000 * (measure(_MIN_S) if is_warmed and first_s < 3 else first_s), 2)
+    is_repeated = interface != "command" and first_s < _MAX_REPEATED_S
+    return round(1_000 * (measure(_MIN_S) if is_repeated else first_s), 2)
+
+
+@contextmanager
+def _cpu_meter(interface: str) -> Iterator[list[float]]:
+    """Yields a list that gets the CPU seconds of the block, in parts."""
+    # The control API detaches its workers, so only the machine's total includes them.
+    meters = (
+        [machine_cpu_seconds]
+        if interface == "connect"
+        else [descendants_cpu_seconds, time.process_time]
+    )
+    starts, seconds = [meter() for meter in meters], list[float]()
+    yield seconds
+    seconds += (meter() - start for meter, start in reversed([*zip(meters, starts, strict=True)]))
