@@ -173,7 +173,9 @@ def predict(
 )
 def model_inputs(platform: Platform, who: Identity, model: ServedModel) -> RequestInputs:
     """Returns the entity keys and request fields of a served model, with their types."""
-    return served_inputs(platform, _visible_name(platform, who, model))
+    name = _visible_name(platform, who, model)
+    with mask_not_found(who, "Model", model):  # a chain's part may be missing
+        return served_inputs(platform, name)
 
 
 def _visible_name(platform: Platform, who: Identity, model: str) -> str:
