@@ -67,7 +67,7 @@ class PredictionResponse(TypedDict):
 
 
 class RequestInputs(TypedDict):
-    """What a client needs to know to make a request's rows from a frame.
+    """The input schema that a client uses to convert a frame to request rows.
 
     ``entities`` and ``request`` map names to types, where "" is any type. ``timeColumn`` is that of
     the training rows. ``storedFeatures`` are those that are current at ``now`` (UTC µs).

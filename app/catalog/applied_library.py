@@ -46,8 +46,10 @@ class _Applied:
     @cached_property
     def sources(self) -> list[Source] | None:
         """The sources, without parsing all views. None if one exists only inside of those."""
-        own = (each for (kind, _), each in self.resources.items() if kind is Source)
-        nested = (each for source in extract_definitions(own) for each in _with_nested(source))
+        resources = (each for (kind, _), each in self.resources.items() if kind is Source)
+        nested = (
+            each for source in extract_definitions(resources) for each in _with_nested(source)
+        )
         sources = {each.name: each for each in nested if isinstance(each, Source)}
         stored = (each.spec["definition"] for each in self.resources.values())
         is_complete = all(name in sources for data in stored for name in _source_names(data))

@@ -48,6 +48,22 @@ def is_frame(rows: Any) -> bool:
     return isinstance(rows, Frame) or is_table(rows)
 
 
+def collect_frame(rows: Any) -> Any:
+    """Returns a pandas or Polars frame, or else a ``Frame``, so that a query runs only once."""
+    if is_library_instance("polars", rows, "LazyFrame"):
+        return rows.collect()
+    if is_library_instance("pandas", rows, "Series") and isinstance(rows.name, str):
+        return rows.to_frame()
+    if any(is_library_instance(library, rows, "DataFrame") for library in ("pandas", "polars")):
+        return rows
+    return read_frame(rows)
+
+
+def collect_frames(*arguments: Any) -> list[Any]:
+    """Applies ``collect_frame`` to the arguments that are frames."""
+    return [collect_frame(each) if is_frame(each) else each for each in arguments]
+
+
 @dataclass(frozen=True, slots=True)
 class FrameReader:
     """Reads the inputs of a model or a feature service from frames."""
@@ -159,6 +175,15 @@ class FrameReader:
             times, tolerance = cast_input(context, values, "time"), _MAX_UTC_OFFSET
         micros = times.drop_null().cast(pa.int64()).to_numpy()
         return int((abs(micros - self.inputs["now"]) > tolerance).sum())
+
+
+def allow_omitted_inputs(inputs: RequestInputs, *arguments: Any) -> RequestInputs:
+    """Makes all inputs optional, unless a frame has other columns, which may be misspelled ones."""
+    names = [*inputs["entities"], *inputs["request"]]
+    columns = (
+        column for each in arguments if is_frame(each) for column in read_frame(each).columns
+    )
+    return {**inputs, "optional": names} if all(c.name in names for c in columns) else inputs
 
 
 def _indexes_differ(a: Any, b: Any) -> bool:

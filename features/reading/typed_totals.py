@@ -51,8 +51,8 @@ class TotalsFinder:
         ]
         last_cells = (column[-1:] for column in columns.values())
         if any(matches) and not is_first and any(map(np.any, map(_missing_key_mask, last_cells))):
-            place = f"row {batch.first_row + batch.rows - 1}"
-            total = ExtraRow(place, TOTALS_ROW, "", is_kept=True, is_proven=True)
+            row_label = f"row {batch.first_row + batch.rows - 1}"
+            total = ExtraRow(row_label, TOTALS_ROW, "", is_kept=True, is_proven=True)
             return tuple(describe_extra_rows(self._file, [total]))
         return _batch_findings(self._file, batch, [*columns.values()])
 

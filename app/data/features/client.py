@@ -86,10 +86,17 @@ class DataMethods(Client):
         """
         if not has_frame(keys, options.get("request")):
             return as_result(self._get(service, keys, **options))
-        from tondo.app.client.frame_requests import FrameReader, split_rows
+        from tondo.app.client.frame_requests import (
+            FrameReader,
+            allow_omitted_inputs,
+            collect_frames,
+            split_rows,
+        )
 
         service, request = self._applied_features(service), options.pop("request", None)
-        reader, at = FrameReader(self._feature_inputs(service)), options.get("at")
+        keys, request = collect_frames(keys, request)
+        inputs = allow_omitted_inputs(self._feature_inputs(service), keys, request)
+        reader, at = FrameReader(inputs), options.get("at")
         parts = [
             self._get_rows(service, rows, at=at, explain=options.get("explain", False))
             for rows in split_rows(reader.rows(keys, request))

@@ -145,8 +145,14 @@ class DeploymentMethods(Client):
     def _predict_frame(
         self, model: str | CanvasModel, entities: Any, request: Any, explain: bool
     ) -> PredictionResponse:
-        from tondo.app.client.frame_requests import FrameReader, merge_responses, split_rows
+        from tondo.app.client.frame_requests import (
+            FrameReader,
+            collect_frames,
+            merge_responses,
+            split_rows,
+        )
 
+        entities, request = collect_frames(entities, request)
         reader = FrameReader(self._model_inputs(model))
         responses = [
             self.predict_raw(model, {"rows": rows}, explain=explain)

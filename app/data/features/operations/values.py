@@ -108,7 +108,7 @@ def feature_inputs(platform: Platform, who: Identity, request: Selection) -> Req
         **request_shape(plan).inputs("", platform.clock.now()),
         "entities": dict(plan.key_columns),
         "request": fields,
-        "optional": [*plan.key_columns, *fields],  # what depends on a missing one is absent
+        "optional": [*plan.optional_columns],
     }
 
 

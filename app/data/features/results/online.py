@@ -68,7 +68,7 @@ class OnlineValues(TypedDict):
 
 
 class OnlineRows(TypedDict):
-    """What ``get`` returns for each row of a frame, in order."""
+    """The online feature values of several rows, in request order."""
 
     rows: list[OnlineValues]
     findings: NotRequired[list[FindingData]]

@@ -38,20 +38,20 @@ def _model_inputs(platform: MetadataStores, name: str) -> RequestInputs:
 def _chain_inputs(parts: Sequence[PartSpec], inputs: Sequence[RequestInputs]) -> RequestInputs:
     """Joins the inputs of a chain's parts. Those of a part that may not run are optional."""
     keys, fields, required = dict[str, str](), dict[str, str](), set[str]()
-    for part, own in zip(parts, inputs, strict=True):
-        own_fields = {n: dtype for n, dtype in own["request"].items() if n not in part.reads}
+    for part, model in zip(parts, inputs, strict=True):
+        model_fields = {n: dtype for n, dtype in model["request"].items() if n not in part.reads}
         tested = {*part.when, *part.unless} - {each.name for each in parts}
-        keys |= own["entities"]
-        fields = dict.fromkeys(sorted(tested), "") | fields | own_fields
+        keys |= model["entities"]
+        fields = dict.fromkeys(sorted(tested), "") | fields | model_fields
         required |= tested
         if not (part.when or part.unless):
-            required |= {*own["entities"], *own_fields} - {*own["optional"]}
+            required |= {*model["entities"], *model_fields} - {*model["optional"]}
     fields = {name: dtype for name, dtype in fields.items() if name not in keys}
-    leading = next((own for own in inputs if own["isForecast"]), inputs[-1])
+    leading = next((model for model in inputs if model["isForecast"]), inputs[-1])
     return {
         **leading,
         "entities": keys,
         "request": fields,
         "optional": [name for name in keys | fields if name not in required],
-        "storedFeatures": sorted({name for own in inputs for name in own["storedFeatures"]}),
+        "storedFeatures": sorted({name for model in inputs for name in model["storedFeatures"]}),
     }

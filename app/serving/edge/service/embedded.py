@@ -178,7 +178,8 @@ class LocalModel:
         of ``predict``. Degraded features cause a warning. If they are stale, or not those of the
         rows' own times, the frame also gets ``degradation_level`` and ``degradation_reason``.
         """
-        from tondo.app.serving.edge.service.frames import collect_frame, with_predictions
+        from tondo.app.client.frame_requests import collect_frame
+        from tondo.app.serving.edge.service.frames import with_predictions
 
         frame, format = collect_frame(frame), Format(times or None, dates or None, decimal or None)
         response = self._predict_rows(frame, request, at, explain=False, format=format)
@@ -212,10 +213,16 @@ class LocalModel:
     def _predict_rows(
         self, entities: Any, request: Any, at: TimestampLike | None, explain: bool, format: Format
     ) -> PredictionResponse:
-        from tondo.app.client.frame_requests import FrameReader, merge_responses, split_rows
+        from tondo.app.client.frame_requests import (
+            FrameReader,
+            collect_frames,
+            merge_responses,
+            split_rows,
+        )
 
         self._require_open()
         model = self._predictor.model(self.family)
+        entities, request = collect_frames(entities, request)
         inputs = model.plan.inputs(self._file.time_column, self._predictor.clock.now())
         reader, time = (
             FrameReader(inputs, format),

@@ -18,17 +18,6 @@ if TYPE_CHECKING:
     from tondo.serving.results import PredictionResponse
 
 
-def collect_frame(rows: Any) -> Any:
-    """Returns a pandas or Polars frame, or else a ``Frame``, so that a query runs only once."""
-    if is_library_instance("polars", rows, "LazyFrame"):
-        return rows.collect()
-    if is_library_instance("pandas", rows, "Series") and isinstance(rows.name, str):
-        return rows.to_frame()
-    if any(is_library_instance(library, rows, "DataFrame") for library in ("pandas", "polars")):
-        return rows
-    return read_frame(rows)
-
-
 def with_predictions(frame: Any, response: PredictionResponse, answer: Answer) -> Any:
     """Returns a copy of a collected frame with the prediction columns."""
     dtype = answer.arrow

@@ -64,6 +64,12 @@ def test_a_frame_of_any_length_has_rows(store):
     assert [each["values"] for each in varied] == [alone, {**alone, "r__twice": 6.0}]
 
 
+def test_a_stream_of_batches_is_read_once(store):
+    table = pa.table({"id": [1, 2], "n": [1.0, 2.0]})
+    streamed, whole = (store.get("svc", each)["rows"] for each in (table.to_reader(), table))
+    assert (len(streamed), streamed) == (2, whole)
+
+
 def test_rows_of_the_past_are_marked_as_stale(store):
     frame = pd.DataFrame({"id": [1, 2], "n": 1.0, "event_time": NOW - timedelta(days=2)})
     for row in store.get("svc", frame)["rows"]:
@@ -75,7 +81,10 @@ def test_rows_of_the_past_are_marked_as_stale(store):
 
 def test_mistakes_in_a_frame_are_named(store):
     with pytest.warns(UserWarning, match="key id is missing"):
-        store.get("svc", pd.DataFrame({"user": [1, 2]}))
+        store.get("svc", pd.DataFrame({"n": [1.0, 2.0]}))
+    for frame in ({"user": [1, 2], "n": 1.0}, {"id": [1, 2], "m": 1.0}):
+        with pytest.raises(BadInput, match="the table has no column"):
+            store.get("svc", pd.DataFrame(frame))
     with pytest.raises(BadInput, match="'many'"):
         store.get("svc", pd.DataFrame({"id": [1, 2], "n": ["1.5", "many"]}))
 
