@@ -9,9 +9,9 @@ import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import zip_longest
 from urllib.parse import urlsplit
 
@@ -44,12 +44,14 @@ class OpenLoopLoad:
     """A load that sends requests at random times without waiting for responses.
 
     ``rate`` is the mean requests per second. ``words`` is the length of a complete stream.
+    ``limits`` maps latencies (µs) to shares of the requests; the load ends once more are so slow.
     """
 
     rate: float
     requests: int
     connections: int = 64
     words: int = 0
+    limits: Mapping[int, float] = field(default_factory=dict)
 
 
 def _request_bytes(target: LoadTarget, body: bytes, path: str | None) -> bytes:
@@ -132,7 +134,12 @@ def _closed_loop_job(target: LoadTarget, connections: int, seconds: float) -> Jo
 
 def _open_loop_job(target: LoadTarget, load: OpenLoopLoad) -> Job:
     job = _closed_loop_job(target, load.connections, load.requests / load.rate)
-    job["arrivals"] = {"count": load.requests, "rate": load.rate, "seed": SEED}
+    job["arrivals"] = {
+        "count": load.requests,
+        "rate": load.rate,
+        "seed": SEED,
+        "limits": load.limits,
+    }
     job["words"] = load.words
     return job
 

@@ -20,7 +20,7 @@ import socket
 import sys
 from array import array
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from itertools import cycle
 from random import Random
 from time import CLOCK_MONOTONIC, monotonic_ns, process_time
@@ -40,11 +40,16 @@ _TO_HEX = bytes.maketrans(b"abcdefghijklmnop", b"0123456789abcdef")
 
 
 class Arrivals(TypedDict):
-    """A number of requests that are due at random times (Poisson), at a mean rate per second."""
+    """A number of requests that are due at random times (Poisson), at a mean rate per second.
+
+    ``limits`` maps latencies (µs) to the share of all requests that may take so long. The run ends
+    as soon as more have.
+    """
 
     count: int
     rate: float
     seed: int
+    limits: Mapping[int, float]
 
 
 class Job(TypedDict):
@@ -133,7 +138,12 @@ class _Client:
         self._job, self._requests = job, cycle(job["requests"])
         self._streams = _StreamTimes() if job["words"] else None
         self._by_descriptor: dict[int, _Connection] = {}
-        self._latencies_us = array("q")
+        self._latencies_us, self._served_us = array("q"), array("q")
+        self._slow_allowed = {}
+        if arrivals := job["arrivals"]:
+            limits = arrivals["limits"].items()
+            self._slow_allowed = {us: share * arrivals["count"] for us, share in limits}
+        self._min_slow_us = min(self._slow_allowed, default=_NEVER)
         self._reconnects = self._degraded = self._whole = 0
         self.errors = self.last_response_ns = 0
         self.is_stopped = False
@@ -171,6 +181,7 @@ class _Client:
             "requests_per_s": round(len(self._latencies_us) / seconds, 1),
             "degraded": self._degraded,
             **_quantiles("", self._latencies_us),
+            **_quantiles("served_", self._served_us),
         }
         if self._streams:
             results["whole"] = self._whole
@@ -220,14 +231,22 @@ class _Client:
             self._reconnect(connection)
             return
         self.last_response_ns = monotonic_ns()
-        self._latencies_us.append((self.last_response_ns - connection.due_ns) // 1_000)
+        self._latencies_us.append(took_us := (self.last_response_ns - connection.due_ns) // 1_000)
+        if took_us >= self._min_slow_us:
+            self._count_slow(took_us)
         self._degraded += response.is_degraded
-        if not response.is_ok:
-            self.errors += 1
-        elif self._streams:
+        if response.is_ok:
+            self._served_us.append(took_us)
             self._whole += connection.words == self._job["words"]
+        else:
+            self.errors += 1
         connection.response = None
         self.idle.append(connection)
+
+    def _count_slow(self, took_us: int) -> None:
+        for limit_us in self._slow_allowed:
+            self._slow_allowed[limit_us] -= took_us >= limit_us
+            self.is_stopped |= self._slow_allowed[limit_us] < 0
 
 
 def _send(stream: socket.socket, data: bytes | memoryview) -> int:

@@ -1,4 +1,4 @@
-"""Measures tier isolation and CPU scaling for replicas that share a machine."""
+"""Measures overload, tier isolation and CPU scaling for replicas that share a machine."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from tondo.examples.bench.load import (
     OpenLoopLoad,
     background_load,
     measure_peak_throughput,
+    run_closed_loops,
     run_open_loop,
 )
 from tondo.examples.bench.report import Json
@@ -30,6 +31,7 @@ _ROUNDS = 5
 """The number of rounds. Several are needed because one stall can double a round's p99."""
 _MAX_FLOOD_S = 600.0
 """The maximum flood duration. The benchmark normally stops the flood much earlier."""
+_OVERLOAD_ROWS, _OVERLOAD_CONNECTIONS = 250, 512
 _REPLICA_COUNTS = (1, 2, 4)
 _UTILIZATION = 0.15
 """Load as a fraction of capacity, so four replicas and their clients fit on two cores."""
@@ -85,6 +87,22 @@ def measure_flood(tiers: TierTargets, requests: int) -> Json:
         "flood_batches_per_s": round(rate, 1),
         "flood_batches_possible_per_s": batch_capacity,
         "flood_batches_answered": completed_batches,
+    }
+
+
+def measure_overload(folder: Path, seconds: float) -> Json:
+    """Measures the requests that a replica accepts, while twice as many arrive as it can serve."""
+    rows = [{"entities": row} for row in write_installation(folder, copies=1)]
+    bodies = [orjson.dumps({"rows": rows[n : n + _OVERLOAD_ROWS]}) for n in range(_BATCH_COUNT)]
+    with run_replica(folder) as url:
+        target = LoadTarget(f"{url}/v1/models/model-0/predict", bodies)
+        capacity = run_closed_loops(target, 1.0)[1]["requests_per_s"]
+        load = OpenLoopLoad(2 * capacity, round(2 * capacity * seconds), _OVERLOAD_CONNECTIONS)
+        run = run_open_loop(target, load)
+    served_per_s = (run["requests"] - run["errors"]) / run["seconds"]
+    return {
+        **{f"overload_{name}_ms": run[f"served_{name}_us"] / 1_000 for name in ("p50", "p95")},
+        "overload_share_of_capacity": round(served_per_s / capacity, 2),
     }
 
 

@@ -35,7 +35,12 @@ from tondo.examples.bench.models import measure_models
 from tondo.examples.bench.peer_servers import configure_baselines, load_champion
 from tondo.examples.bench.prediction_parts import profile_predictions, time_handler_steps
 from tondo.examples.bench.processes import process_tree, run_server
-from tondo.examples.bench.replica_load import measure_flood, measure_replica_scaling, run_two_tiers
+from tondo.examples.bench.replica_load import (
+    measure_flood,
+    measure_overload,
+    measure_replica_scaling,
+    run_two_tiers,
+)
 from tondo.examples.bench.report import (
     Json,
     build_report,
@@ -56,7 +61,7 @@ REQUEST_COUNT = 270_336
 """The default request count, which is large enough for a stable p99."""
 _TAIL_REQUESTS = 20_000
 """Ten seconds, so that every run includes a commit of the prediction log."""
-_DURATION_S = 3.0
+_DURATION_S, _OVERLOAD_S = 3.0, 20.0
 _BATCH_SIZE = 10_000
 _MODEL_COUNT = 2_500
 
@@ -93,6 +98,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         values |= measure_formats(_batch_targets(package, tondo_target), groups["replicas"])
         with run_two_tiers(folder / "tiers", _BATCH_SIZE) as tiers:
             values |= measure_flood(tiers, p99_requests)
+        values |= measure_overload(folder / "overload", _OVERLOAD_S)
         values |= measure_replica_scaling(folder / "counts", p99_requests)
         store_values, store_ratios = measure_stores(
             folder / "stores", platform.settings.online, p99_requests

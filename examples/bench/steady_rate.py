@@ -20,7 +20,8 @@ def measure_steady_rate(target: LoadTarget, seconds: float) -> Json | None:
     """Returns the results of the fastest run that held the limits for ``seconds``, if any did."""
 
     def trial(rate: float, length_s: float) -> Json:
-        return run_open_loop(target, OpenLoopLoad(rate, round(rate * length_s) + 1, _CONNECTIONS))
+        count, limits = round(rate * length_s) + 1, {MAX_P95_US: 0.05, MAX_P99_US: 0.01}
+        return run_open_loop(target, OpenLoopLoad(rate, count, _CONNECTIONS, limits=limits))
 
     run_closed_loop(target, _CONNECTIONS // 4, _MIN_PROBE_S)  # warm-up
     peak = run_closed_loop(target, _CONNECTIONS // 4, _MIN_PROBE_S)["requests_per_s"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import partial
 from secrets import token_hex
-from time import perf_counter_ns
+from time import perf_counter_ns, thread_time_ns
 
 from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import BadInput, DeadlinePassed
@@ -35,6 +35,11 @@ _SOFT_LIMIT = _MAX_IN_FLIGHT // 2
 """The number of requests that may be in flight regardless of their rank."""
 _CHEAP_REQUEST_US = 1_000
 """The duration (µs) up to which a request is too cheap to need a cost estimate."""
+_HARMLESS_WAIT = 0.1
+"""The share of its time that a costly request may queue for before that is taken as overload.
+
+A client with a fixed number of threads also keeps up a queue, but one that does not grow.
+"""
 _MAX_LANES = 20_000
 _RETRY_HINT = "Try again after the number of seconds in Retry-After."
 TIMEOUT = b"x-request-timeout-seconds"
@@ -253,6 +258,7 @@ class Admission:
         self._active_lanes: set[str] = set()
         self._lag = LoopLag(self._record_lag)
         self._has_untimed_requests = False
+        self._queue_wait_us = 0
         self.shedding, self.shedding_beside = Shedding(), Shedding()
         self.replica = token_hex(8)
         self.in_flight = self.active = 0
@@ -264,9 +270,15 @@ class Admission:
         """Waits for any preceding long request's response to be sent, then calls ``enter``."""
         # Not in ``enter``: short requests that are answered at once never reach a model's process.
         set_caller(headers)
-        if BUSY_LOOP.is_stuck:
-            await BUSY_LOOP.wait_until_unblocked()
-        return self.enter(path, headers, arrival_ns)
+        if not BUSY_LOOP.is_stuck:
+            return self.enter(path, headers, arrival_ns)
+        start_ns = thread_time_ns()  # as for the lag, only the loop's own work counts
+        await BUSY_LOOP.wait_until_unblocked(self._lane(path).tier)
+        wait_us = (thread_time_ns() - start_ns) // 1_000
+        request = self.enter(path, headers, arrival_ns)
+        if wait_us > _HARMLESS_WAIT * request.left():
+            self._queue_wait_us = wait_us
+        return request
 
     def enter(self, path: str, headers: Mapping[bytes, bytes], arrival_ns: int = 0) -> Admitted:
         """Admits a request and sets its deadline, counted from ``arrival_ns`` if known.
@@ -293,8 +305,9 @@ class Admission:
             or self.active >= _SOFT_LIMIT
             or length > MAX_BODY
         ):
+            waited_us = timeout_us - budget if arrival_ns else None
             try:
-                self._check_capacity(lane, length, budget, queued_us, expected_us, now)
+                self._check_capacity(lane, length, budget, now, waited_us)
             except Overloaded:
                 BUSY_LOOP.refused += int(
                     lane.cost(size) * 1_000
@@ -314,9 +327,7 @@ class Admission:
         size = length.bit_length()
         expected_us, queued_us = lane.costs[size], self._queued_work(size)
         if queued_us + expected_us > remaining_us or self.active >= _SOFT_LIMIT:
-            self._check_capacity(
-                lane, length, remaining_us, queued_us, expected_us, self._clock.now()
-            )
+            self._check_capacity(lane, length, remaining_us, self._clock.now())
         return expected_us
 
     def weigh(self, model: str, body: bytes) -> int:
@@ -375,21 +386,23 @@ class Admission:
         return self.waiting if size <= _LONG_SIZE_BUCKET else self.waiting_beside
 
     def _check_capacity(
-        self, lane: Lane, length: int, budget: int, queued_us: float, expected_us: float, now: int
+        self, lane: Lane, length: int, budget: int, now: int, waited_us: int | None = None
     ) -> None:
         """Rejects a request that is too large, exceeds capacity or would miss its deadline."""
         if length > MAX_BODY:
             raise body_too_large_error(length)
+        size = length.bit_length()
+        expected_us, queued_us = lane.costs[size], self._queued_work(size)
         if lane.busy >= _MAX_PER_MODEL:
             message = f"{lane.busy} requests for {lane.name} are already in flight"
             raise _with_retry_after(OverItsShare(message, _RETRY_HINT), queued_us)
-        is_long = length.bit_length() > _LONG_SIZE_BUCKET
-        rank = self._check_rank(lane, now, is_long)
+        is_long = size > _LONG_SIZE_BUCKET
+        rank = self._check_rank(lane, now, is_long, None if is_long else waited_us)
         delay_us = self.shedding.wait + queued_us
         if delay_us + expected_us <= budget:
             return
         if expected_us > budget or delay_us < TARGET_DELAY:
-            lane.decay_estimate(length.bit_length())
+            lane.decay_estimate(size)
             raise DeadlinePassed(
                 f"the request would take {(delay_us + expected_us) / 1_000:.1f} ms, but has only "
                 f"{max(budget, 0) / 1_000:g} ms until its deadline",
@@ -402,7 +415,7 @@ class Admission:
         )
         raise _with_retry_after(Overloaded(message, _RETRY_HINT), delay_us)
 
-    def _check_rank(self, lane: Lane, now: int, is_long: bool) -> int:
+    def _check_rank(self, lane: Lane, now: int, is_long: bool, waited_us: int | None) -> int:
         """Returns the next request's rank. Raises Overloaded if that rank is being shed."""
         shedding, long_shedding = self.shedding, self.shedding_beside
         rank = priority_rank(
@@ -411,8 +424,8 @@ class Admission:
         is_full = self.active >= _SOFT_LIMIT + _SOFT_LIMIT * (RANK_COUNT - rank) // RANK_COUNT
         if is_full:
             shedding.close(rank, now)
-        active_shedder = shedding if is_full or rank >= shedding.open(now) else None
-        if active_shedder is None and rank >= long_shedding.open(now) and is_long:
+        active_shedder = shedding if is_full or not shedding.admits(rank, now, waited_us) else None
+        if active_shedder is None and not long_shedding.admits(rank, now) and is_long:
             active_shedder = long_shedding
         if active_shedder is not None:
             message = f"the replica is overloaded and is rejecting tier {lane.tier} requests"
@@ -434,8 +447,10 @@ class Admission:
             lag_us = min(lag_us, max_wait_us)
         self._has_untimed_requests = False
         BUSY_LOOP.lag_ns += lag_us * 1_000
-        self.shedding.record_wait(lag_us, self._clock.now())
-        return lag_us > TARGET_DELAY
+        # Costly requests run one per turn of the loop, so their queue causes no lag.
+        queue_wait_us, self._queue_wait_us = self._queue_wait_us, 0
+        self.shedding.record_wait(lag_us, self._clock.now(), queue_wait_us)
+        return max(lag_us, queue_wait_us) > TARGET_DELAY
 
     def _reset_lanes(self) -> None:
         self._policies = self._predictor.policies

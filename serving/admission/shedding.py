@@ -2,7 +2,7 @@
 
 Each tier has two priority ranks, so that models exceeding their fair share of time are shed first.
 A single cutoff determines which ranks are admitted, so a request is never shed while a
-lower-priority request is admitted.
+lower-priority request is admitted. The rank at the cutoff gets the capacity that is left.
 """
 
 from __future__ import annotations
@@ -75,10 +75,13 @@ class Shedding:
         self._min_wait = 0
         self._interval_end = 0
 
-    def record_wait(self, wait: int, now: int) -> None:
-        """Records a request's queueing delay (µs)."""
-        self.wait = wait
-        if not self._interval_end - _INTERVAL <= now < self._interval_end + _INTERVAL + wait:
+    def record_wait(self, wait: int, now: int, queue_wait: int = 0) -> None:
+        """Records the delay of all requests, and that of the costly ones in their own queue.
+
+        Records may pause only after a short delay.
+        """
+        self.wait, wait = wait, max(wait, queue_wait)
+        if now < self._interval_end - _INTERVAL:  # the clock was set back
             self._min_wait, self._interval_end = wait, now + _INTERVAL
             return
         self._min_wait = min(self._min_wait, wait)
@@ -95,6 +98,20 @@ class Shedding:
         open_ranks = self._open_ranks + (now - self._closed_at) // _REOPEN_INTERVAL
         self.is_calm = open_ranks >= RANK_COUNT
         return min(open_ranks, RANK_COUNT)
+
+    def admits(self, rank: int, now: int, waited: int | None = None) -> bool:
+        """Whether a request may run, after it has ``waited`` in the queue, if that is known.
+
+        The first rank that is shed loses only its requests that have waited too long. That keeps
+        the queue short and the replica busy, where shedding all of them would alternate between a
+        long queue and no work.
+        """
+        open_ranks = self.open(now)
+        if rank != open_ranks or waited is None:
+            return rank < open_ranks
+        if waited > TARGET_DELAY:
+            self.close(rank, now)
+        return waited <= TARGET_DELAY
 
     def close(self, rank: int, now: int) -> None:
         """Temporarily sheds this rank and all lower-priority ranks."""

@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from heapq import heappop, heappush
+from itertools import count
 from time import perf_counter_ns, process_time_ns
 from typing import Any
 
@@ -37,6 +39,8 @@ class BusyLoop:
         self.lag_ns = 0  # the total time during which requests waited for the loop
         self.cpu_wait_ns = 0  # the total time that the threads of long requests waited for a core
         self.is_stuck = False
+        self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
+        self._arrivals = count()
 
     @contextmanager
     def working_beside(self) -> Iterator[None]:
@@ -57,10 +61,12 @@ class BusyLoop:
                 self.is_stuck = True
                 asyncio.get_running_loop().call_soon(self._resume)
 
-    async def wait_until_unblocked(self) -> None:
-        """Waits until the response to a long request has been sent."""
-        while self.is_stuck:
-            await asyncio.sleep(0)
+    async def wait_until_unblocked(self, tier: int = 0) -> None:
+        """Waits until the response to a long request has been sent. Lower tiers go first."""
+        if self.is_stuck:
+            turn = asyncio.get_running_loop().create_future()
+            heappush(self._waiting, (tier, next(self._arrivals), turn))
+            await turn
 
     def came(self, connection: Any, now: int) -> int:
         """Returns the arrival time (ns) of a request that was just read from a socket.
@@ -80,7 +86,13 @@ class BusyLoop:
         return max_wait_ns
 
     def _resume(self) -> None:
-        self.is_stuck = False
+        """Lets one request run in the next turn. New ones queue up until nobody is left."""
+        self.is_stuck = bool(self._waiting)
+        if self.is_stuck:
+            if not (turn := heappop(self._waiting)[-1]).cancelled():
+                turn.set_result(None)
+            loop = asyncio.get_running_loop()
+            loop.call_soon(loop.call_soon, self._resume)  # its response leaves a turn later
 
 
 BUSY_LOOP = BusyLoop()

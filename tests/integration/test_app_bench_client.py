@@ -92,6 +92,7 @@ def test_what_is_not_200_is_an_error() -> None:
     with serving(REFUSED) as (port, _):
         measured = run_closed_loop(target(port), 2, 0.3)
     assert measured["errors"] == measured["requests"] > 0
+    assert measured["served_max_us"] == 0 < measured["max_us"]
 
 
 def test_who_waits_for_a_connection_waits_for_an_answer() -> None:
@@ -108,6 +109,13 @@ def test_an_open_loop_keeps_to_its_rate() -> None:
     assert (measured["requests"], measured["errors"]) == (200, 0)
     assert 0.4 < measured["seconds"] < 10
     assert 0 < measured["client_cpu_s"] < measured["seconds"] / 2  # it sleeps between requests
+
+
+def test_a_load_ends_once_its_limits_cannot_hold() -> None:
+    with serving(SIZED) as (port, _):
+        missed = run_open_loop(target(port), OpenLoopLoad(1e6, 200, 1, limits={0: 0.1}))
+        held = run_open_loop(target(port), OpenLoopLoad(1e6, 200, 1, limits={10**9: 0}))
+    assert (missed["requests"], held["requests"]) == (21, 200)
 
 
 def test_a_request_larger_than_the_send_buffer_is_sent_whole() -> None:

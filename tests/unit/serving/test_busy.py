@@ -72,6 +72,23 @@ def test_a_long_answer_leaves_before_the_next_request_is_begun() -> None:
     assert asyncio.run(works()) == ["a", "a left", "b", "b left", "c", "c left"]
 
 
+def test_waiting_requests_run_by_tier_and_then_by_arrival() -> None:
+    async def works() -> list[str]:
+        busy, seen = BusyLoop(), list[str]()
+
+        async def request(name: str) -> None:
+            await busy.wait_until_unblocked(int(name[0]))
+            seen.append(name)
+            busy.record_work(0, 2 * MS)
+
+        tasks = [asyncio.create_task(request(n)) for n in ("4a", "4b", "3a", "1a", "1b", "3b")]
+        asyncio.get_running_loop().call_soon(tasks[3].cancel)
+        await asyncio.wait(tasks)
+        return seen
+
+    assert asyncio.run(works()) == ["4a", "1b", "3a", "3b", "4b"]
+
+
 def test_a_deadline_runs_from_when_the_request_came(
     replica: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
