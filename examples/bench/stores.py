@@ -39,7 +39,9 @@ ENTITY_COUNT = 1_000_000
 _RATE, _HIT_RATE, _ROUNDS, _CONNECTIONS = 1_000, 0.9, 3, 32
 _MAX_REQUESTS = 10_000
 _SETTINGS = {"TONDO_SERVING_REPLICAS": "1", "TONDO_ONLINE_CACHE_S": "3600"}
-_SERVICE, _WITH_ACTORS = "return_risk", "cassandra_with_cache_actors"
+_SERVICE = "return_risk"
+_WITH_ACTORS, _ONLY_ACTORS = "cassandra_with_cache_actors", "cassandra_with_only_cache_actors"
+_POOL = {"TONDO_ONLINE_CACHE_ACTORS": "1", "TONDO_ONLINE_SHARED_CACHE_S": "300"}
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
@@ -54,12 +56,13 @@ def run(platform: Platform, size: int | None = None) -> Json:
         _deploy_template(sandbox)
         _ingest_customers(sandbox, entities, platform.clock.now())
         if "cassandra" in stores:
-            stores[_WITH_ACTORS] = {**stores["cassandra"], "TONDO_ONLINE_CACHE_ACTORS": "1"}
+            stores[_WITH_ACTORS] = {**stores["cassandra"], **_POOL}
+            stores[_ONLY_ACTORS] = {**stores[_WITH_ACTORS], "TONDO_ONLINE_CACHE_S": "0"}
         for name, variables in stores.items():
             with_store = replace(
                 sandbox, environment={**sandbox.environment, **_SETTINGS, **variables}
             )
-            if name != _WITH_ACTORS:
+            if name not in (_WITH_ACTORS, _ONLY_ACTORS):
                 with_store.run("tondo", "features", "materialize", "buying", "returning", "--full")
             try:
                 with_store.run("tondo", "up")
@@ -75,14 +78,25 @@ def run(platform: Platform, size: int | None = None) -> Json:
         seed=SEED,
         baseline=BASELINES["stores"],
         values={"entities": entities, "requests_per_s": _RATE, "hit_rate": _HIT_RATE, **results},
-        ratios={
-            f"{name}_p95": results[name]["p95_ms"] / results["embedded"]["p95_ms"]
-            if name in results
-            else None
-            for name in ("redis", "cassandra", _WITH_ACTORS)
-        },
+        ratios=_ratios(results),
         packages=("ray",),
     )
+
+
+def _ratios(results: dict[str, Json]) -> dict[str, float | None]:
+    def ratio(name: str, figure: str, base: str, base_figure: str) -> float | None:
+        return results[name][figure] / results[base][base_figure] if name in results else None
+
+    return {
+        **{
+            f"{name}_p95": ratio(name, "p95_ms", "embedded", "p95_ms")
+            for name in ("redis", "cassandra", _WITH_ACTORS)
+        },
+        "pool_misses_vs_cassandra": ratio(
+            _WITH_ACTORS, "misses_per_s", "cassandra", "misses_per_s"
+        ),
+        "pool_hits_vs_cassandra": ratio(_ONLY_ACTORS, "hits_per_s", "cassandra", "misses_per_s"),
+    }
 
 
 def _deploy_template(sandbox: Sandbox) -> None:
@@ -130,6 +144,7 @@ def _measure(sandbox: Sandbox, entities: int) -> Json:
         mixed = [each if rng.random() < _HIT_RATE else unseen.pop() for each in cached]
         rounds.append(run_open_loop(target(mixed), OpenLoopLoad(_RATE, requests)))
     steal_s = steal_time_s() - steal_s
+    hits = measure_peak_throughput(target(cached), requests, _CONNECTIONS)
     misses = target(unseen[:requests])
     peak = measure_cpu(
         lambda: measure_peak_throughput(misses, requests, _CONNECTIONS),
@@ -138,7 +153,11 @@ def _measure(sandbox: Sandbox, entities: int) -> Json:
     return {
         **{f"{p}_ms": median(r[f"{p}_us"] for r in rounds) / 1_000 for p in ("p50", "p95", "p99")},
         "stolen_cpu_s": round(steal_s, 2),
+        "hits_per_s": hits["requests_per_s"],
         "misses_per_s": peak.measured["requests_per_s"],
         "replica_cpu_us_per_miss": peak.us_per_request("replicas"),
-        **{kind: sum(r[kind] for r in (*rounds, peak.measured)) for kind in ("errors", "degraded")},
+        **{
+            kind: sum(r[kind] for r in (*rounds, hits, peak.measured))
+            for kind in ("errors", "degraded")
+        },
     }
