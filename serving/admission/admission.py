@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import partial
 from secrets import token_hex
-from time import perf_counter_ns, thread_time_ns
+from time import perf_counter_ns
 
 from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import BadInput, DeadlinePassed
@@ -36,7 +36,7 @@ _SOFT_LIMIT = _MAX_IN_FLIGHT // 2
 _CHEAP_REQUEST_US = 1_000
 """The duration (µs) up to which a request is too cheap to need a cost estimate."""
 _HARMLESS_WAIT = 0.1
-"""The share of its time that a costly request may queue for before that is taken as overload.
+"""The share of its deadline that a costly request may queue for before that is taken as overload.
 
 A client with a fixed number of threads also keeps up a queue, but one that does not grow.
 """
@@ -258,7 +258,7 @@ class Admission:
         self._active_lanes: set[str] = set()
         self._lag = LoopLag(self._record_lag)
         self._has_untimed_requests = False
-        self._queue_wait_us = 0
+        self._is_queue_draining = False
         self.shedding, self.shedding_beside = Shedding(), Shedding()
         self.replica = token_hex(8)
         self.in_flight = self.active = 0
@@ -272,13 +272,13 @@ class Admission:
         set_caller(headers)
         if not BUSY_LOOP.is_stuck:
             return self.enter(path, headers, arrival_ns)
-        start_ns = thread_time_ns()  # as for the lag, only the loop's own work counts
-        await BUSY_LOOP.wait_until_unblocked(self._lane(path).tier)
-        wait_us = (thread_time_ns() - start_ns) // 1_000
-        request = self.enter(path, headers, arrival_ns)
-        if wait_us > _HARMLESS_WAIT * request.left():
-            self._queue_wait_us = wait_us
-        return request
+        lane = self._lane(path)
+        await BUSY_LOOP.wait_until_unblocked(lane.tier, _HARMLESS_WAIT * lane.budget * 1_000)
+        try:
+            return self.enter(path, headers, arrival_ns)
+        except Overloaded:
+            self._is_queue_draining = True
+            raise
 
     def enter(self, path: str, headers: Mapping[bytes, bytes], arrival_ns: int = 0) -> Admitted:
         """Admits a request and sets its deadline, counted from ``arrival_ns`` if known.
@@ -401,6 +401,12 @@ class Admission:
         delay_us = self.shedding.wait + queued_us
         if delay_us + expected_us <= budget:
             return
+        if waited_us and budget < expected_us < waited_us and waited_us > TARGET_DELAY:
+            raise DeadlinePassed(
+                f"the request waited {waited_us / 1_000:.0f} ms for a busy replica, "
+                "and can no longer meet its deadline",
+                "Send fewer requests at once, or add replicas.",
+            )
         if expected_us > budget or delay_us < TARGET_DELAY:
             lane.decay_estimate(size)
             raise DeadlinePassed(
@@ -447,8 +453,10 @@ class Admission:
             lag_us = min(lag_us, max_wait_us)
         self._has_untimed_requests = False
         BUSY_LOOP.lag_ns += lag_us * 1_000
-        # Costly requests run one per turn of the loop, so their queue causes no lag.
-        queue_wait_us, self._queue_wait_us = self._queue_wait_us, 0
+        # Costly requests run one per turn of the loop, so their queue causes no lag. Refusals empty
+        # it quickly, so it is no reason for more of them.
+        queue_wait_us = 0 if self._is_queue_draining else BUSY_LOOP.overdue_wait_ns() // 1_000
+        self._is_queue_draining = False
         self.shedding.record_wait(lag_us, self._clock.now(), queue_wait_us)
         return max(lag_us, queue_wait_us) > TARGET_DELAY
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from heapq import heappop, heappush
 from itertools import count
+from math import inf
 from time import perf_counter_ns, process_time_ns
 from typing import Any
 
@@ -39,7 +40,7 @@ class BusyLoop:
         self.lag_ns = 0  # the total time during which requests waited for the loop
         self.cpu_wait_ns = 0  # the total time that the threads of long requests waited for a core
         self.is_stuck = False
-        self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
+        self._waiting: list[tuple[int, int, int, float, asyncio.Future[None]]] = []
         self._arrivals = count()
 
     @contextmanager
@@ -61,12 +62,21 @@ class BusyLoop:
                 self.is_stuck = True
                 asyncio.get_running_loop().call_soon(self._resume)
 
-    async def wait_until_unblocked(self, tier: int = 0) -> None:
+    async def wait_until_unblocked(self, tier: int = 0, patience_ns: float = inf) -> None:
         """Waits until the response to a long request has been sent. Lower tiers go first."""
         if self.is_stuck:
             turn = asyncio.get_running_loop().create_future()
-            heappush(self._waiting, (tier, next(self._arrivals), turn))
+            waiter = tier, next(self._arrivals), perf_counter_ns(), patience_ns, turn
+            heappush(self._waiting, waiter)
             await turn
+
+    def overdue_wait_ns(self) -> int:
+        """Returns the longest wait of those that have run out of patience, or 0."""
+        now = perf_counter_ns()
+        return max(
+            (now - start for _, _, start, patience, _ in self._waiting if now - start > patience),
+            default=0,
+        )
 
     def came(self, connection: Any, now: int) -> int:
         """Returns the arrival time (ns) of a request that was just read from a socket.

@@ -10,7 +10,7 @@ from tests.support.serving.admission import Door
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import DeadlinePassed
 from tondo.serving.admission import admission, shedding
-from tondo.serving.capacity.busy import BusyLoop
+from tondo.serving.capacity import busy
 from tondo.serving.errors import Overloaded
 
 TURN_US = 100
@@ -19,14 +19,14 @@ TURN_US = 100
 class Replica(Door):
     """Time passes only while a request runs, and a little with each turn of the loop."""
 
-    def __init__(self, monkeypatch, cost_us):
+    def __init__(self, monkeypatch, cost_us, cpu_share=1.0):
         super().__init__()
-        self.cost_us, self.busy, self.start = cost_us, BusyLoop(), self.clock.now()
+        self.cost_us, self.busy, self.start = cost_us, busy.BusyLoop(), self.clock.now()
         self.served, self.refusals = [], []
         monkeypatch.setattr(admission, "BUSY_LOOP", self.busy)
-        for name in ("perf_counter_ns", "thread_time_ns"):
-            monkeypatch.setattr(admission, name, lambda: self.now() * 1_000)
-        monkeypatch.setattr(shedding.time, "thread_time", lambda: self.now() / SECOND)
+        for module in (admission, busy):
+            monkeypatch.setattr(module, "perf_counter_ns", lambda: self.now() * 1_000)
+        monkeypatch.setattr(shedding.time, "thread_time", lambda: cpu_share * self.now() / SECOND)
 
     def now(self):
         return self.clock.now() - self.start + 1
@@ -71,7 +71,7 @@ class Replica(Door):
 @pytest.mark.parametrize("seed", range(6))
 def test_accepted_requests_stay_fast_and_use_the_capacity(monkeypatch, seed):
     random = Random(seed)
-    replica = Replica(monkeypatch, random.randint(3_000, 10_000))
+    replica = Replica(monkeypatch, random.randint(3_000, 10_000), random.uniform(0.1, 1))
     replica.run_open_loop({"m3": random.uniform(2, 4)}, 6, seed)
     latencies = [took for _, arrival, took in replica.served if arrival > 3 * SECOND]
     assert max(latencies) <= 20 * MILLISECOND + replica.cost_us
@@ -103,3 +103,16 @@ def test_a_load_below_the_capacity_is_not_refused(monkeypatch):
     replica = Replica(monkeypatch, 8_000)
     replica.run_open_loop({"m3": 0.85}, 6, seed=2)
     assert not replica.refusals
+
+
+def test_a_request_that_expired_in_the_queue_is_told_so(monkeypatch):
+    replica = Replica(monkeypatch, 5_000)
+
+    async def expire():
+        await replica.request("m3", replica.now())
+        arrival_ns = replica.now() * 1_000
+        replica.clock.advance(6 * SECOND)
+        replica.admission.enter("/v1/models/m3/predict", {}, arrival_ns)
+
+    with pytest.raises(DeadlinePassed, match="waited 6000 ms for a busy replica"):
+        asyncio.run(expire())
