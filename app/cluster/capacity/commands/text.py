@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 
 from tondo.app.cluster.capacity.results import Workload
@@ -33,10 +34,11 @@ def format_plan_lines(load: Workload, plan: CapacityEstimate, prices: Prices) ->
         "READS OF FEATURES", ["ANSWERS", "REQUESTS/S"], _format_read_load_rows(load, plan)
     )
     yield ""
+    cost = plan.storage_monthly
     yield (
         f"STORAGE  at most {_format_bytes(plan.storage_bytes)} in the lake after "
-        f"{load.retention_days:g} "
-        f"days: {_format_price(plan.storage_monthly, prices)} per month"
+        f"{load.retention_days:g} days"
+        + ("" if cost is None else f": {_format_price(cost, prices)} per month")
     )
     loads = plan.materialization
     yield (
@@ -49,7 +51,7 @@ def format_plan_lines(load: Workload, plan: CapacityEstimate, prices: Prices) ->
         for row in plan.limits
     ])  # fmt: skip
     yield from _format_table("MEASURED", ["VALUE", "BY"], [
-        [row.name, f"{row.value:,.6g}", row.source] for row in plan.measured
+        [row.name, f"{row.value:,.12g}", row.source] for row in plan.measured
     ])  # fmt: skip
 
 
@@ -82,7 +84,7 @@ def _format_node_size(node: NodeType) -> str:
 
 def _format_requirements(nodes: NodeGroup) -> str:
     """Formats the total cores and bytes required, or a dash if they were not measured."""
-    parts = [f"{nodes.cpus:,.0f} cores"] if nodes.cpus else []
+    parts = [format_count(math.ceil(nodes.cpus), "core")] if nodes.cpus else []
     return (
         ", ".join([*parts, *([_format_bytes(nodes.bytes)] if nodes.bytes else [])])
         or _UNKNOWN_PLACEHOLDER

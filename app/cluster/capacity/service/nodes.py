@@ -11,6 +11,7 @@ from tondo.app.cluster.capacity.service.measurements import Measurements
 from tondo.app.cluster.capacity.service.prices import NodeKind, NodeType, Prices
 from tondo.app.cluster.capacity.service.serving import SHARED_CACHE_TTL_S, ReplicaEstimate
 from tondo.app.installation.settings import Settings
+from tondo.app.terminal.text import format_count
 from tondo.features.system.ray_internals.haproxy import haproxy_threads
 from tondo.serving.capacity.autoscaling import TARGET_LOAD
 from tondo.serving.capacity.caches import PopularityDistribution
@@ -71,7 +72,8 @@ def size_serving_nodes(
     reason = min(max_processes, key=lambda name: max_processes[name])
     node_count = math.ceil(process_count / max(1, math.floor(max_processes[reason])))
     spare_count = spare_node_count(node_count, workload.node_availability, workload.availability)
-    text = f"{reason}: {replicas.number:,} replicas, {worker_count:,} stream workers"
+    counts = format_count(replicas.number, "replica"), format_count(worker_count, "stream worker")
+    text = f"{reason}: {', '.join(counts)}"
     text += f", {loader_count:,} for materialization"
     return NodeGroup(
         "serving",
