@@ -31,13 +31,14 @@ def measure_steady_rate(target: LoadTarget, seconds: float) -> Json | None:
 def find_steady_rate(trial: Trial, peak: float, seconds: float) -> Json | None:
     """Bisects below ``peak`` with short runs, and then steps down until a whole run holds.
 
-    Short runs miss rare pauses, so they only say where to begin.
+    Short runs miss rare pauses, so they only say where to begin. One pause is enough to fail a
+    short run, which would cap the result, so a rate is given up only after two.
     """
     low, high = 0.0, peak
     for _ in range(_BISECTIONS):
         rate = (low + high) / 2
-        probe = trial(rate, max(seconds * _PROBE_FRACTION, _MIN_PROBE_S))
-        low, high = (rate, high) if holds_limits(probe) else (low, rate)
+        probes = (trial(rate, max(seconds * _PROBE_FRACTION, _MIN_PROBE_S)) for _ in range(2))
+        low, high = (rate, high) if any(map(holds_limits, probes)) else (low, rate)
     for attempt in range(_MAX_ATTEMPTS):
         if holds_limits(run := trial((low or high) * _STEP_DOWN**attempt, seconds)):
             return run

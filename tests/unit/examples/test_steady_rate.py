@@ -1,5 +1,6 @@
 """The steady rate is one that held for the whole time, and not far below the true limit."""
 
+from itertools import count
 from random import Random
 
 import pytest
@@ -23,6 +24,17 @@ def test_a_rate_that_holds_only_in_short_runs_is_not_reported(seed):
     run = find_steady_rate(trial, 10_000, 300)
     assert run["seconds"] == 300
     assert 0.8 * long_limit < run["rate"] <= long_limit
+
+
+@pytest.mark.parametrize("paused_run", range(5))
+def test_one_pause_in_a_short_run_does_not_lower_the_rate(paused_run):
+    runs = count()
+
+    def trial(rate, seconds):
+        is_slow = next(runs) == paused_run or rate > 9_000
+        return GOOD | {"rate": rate} | (FAULTS[3] if is_slow else {})
+
+    assert find_steady_rate(trial, 10_000, 300)["rate"] == 8_750
 
 
 def test_a_server_that_is_always_slow_has_no_steady_rate():
