@@ -63,7 +63,7 @@ class BusyLoop:
                 asyncio.get_running_loop().call_soon(self._resume)
 
     async def wait_until_unblocked(self, tier: int = 0, patience_ns: float = inf) -> None:
-        """Waits until the response to a long request has been sent. Lower tiers go first."""
+        """Waits until the response to a long request has been sent. Tier 1 goes first."""
         if self.is_stuck:
             turn = asyncio.get_running_loop().create_future()
             waiter = tier, next(self._arrivals), perf_counter_ns(), patience_ns, turn
