@@ -82,7 +82,7 @@ CASES: Mapping[str, Case] = {
         lambda s, c: s.apply(c.project), "apply . --yes", _edit, baselines.import_files
     ),
     # It has nothing to show, since the command would then exit with 1.
-    "diff": _of_all(lambda s, c: s.diff(c.project), "diff .", None, baselines.import_files),
+    "diff": _of_all(lambda s, c: s.diff(c.project), "diff .", _apply_edit, baselines.import_files),
     "undo": Case(
         lambda s, c: s.undo("FeatureView", "v0_9"), "undo FeatureView/v0_9 --yes", _apply_edit
     ),
