@@ -81,5 +81,10 @@ def serving_processes(cluster: Cluster) -> dict[str, ProcessGroup]:
 
 def replica_processes(processes: ProcessGroup, application: str = "") -> ProcessGroup:
     """Returns the Ray Serve replica processes, optionally for one application."""
-    title = f"ray::ServeReplica:{application}"
+    return actor_processes(processes, f"ServeReplica:{application}")
+
+
+def actor_processes(processes: ProcessGroup, prefix: str) -> ProcessGroup:
+    """Returns the processes of the Ray actors whose class name begins with ``prefix``."""
+    title = f"ray::{prefix}"
     return [process for process in processes if "".join(process.cmdline()[:1]).startswith(title)]

@@ -23,7 +23,7 @@ from tondo.app.installation.compose import Platform
 from tondo.examples.bench.blocks.proxied import run_proxy
 from tondo.examples.bench.cpu import serving_processes, steal_time_s
 from tondo.examples.bench.deployed import deployed_target, require_cluster
-from tondo.examples.bench.load import MAX_CONNECTIONS, SEED, LoadTarget, run_closed_loop
+from tondo.examples.bench.load import SEED, LoadTarget
 from tondo.examples.bench.models import MODEL_COUNT, ZIPF_EXPONENT
 from tondo.examples.bench.peer_servers import configure_baselines, load_champion
 from tondo.examples.bench.processes import run_server
@@ -33,7 +33,7 @@ from tondo.examples.bench.steady_rate import measure_steady_rate
 from tondo.examples.bench.synthetic_replicas import run_replica, write_installation
 
 DURATION_S, _MIN_DURATION_S = 300, 10
-_PEAK_S, _REQUESTS_PER_MODEL = 3.0, 40
+_REQUESTS_PER_MODEL = 40
 _PEERS = ("bare", "proxied_bare", "optimized", "mlserver")
 
 
@@ -77,12 +77,11 @@ def _measure(target: LoadTarget, seconds: float) -> Json:
     """Returns the steady rate, which is 0 if even a low one misses the limits."""
     if (run := measure_steady_rate(target, seconds)) is None:
         return {"requests_per_s": 0.0}
-    peak = run_closed_loop(target, MAX_CONNECTIONS, _PEAK_S)
     machine_s = run["seconds"] * (os.process_cpu_count() or 1)
     return {
         "requests_per_s": run["requests_per_s"],
         **{f"{name}_ms": run[f"{name}_us"] / 1_000 for name in ("p50", "p95", "p99")},
-        "share_of_peak": round(run["requests_per_s"] / peak["requests_per_s"], 2),
+        "share_of_peak": run["share_of_peak"],
         "client_cpu_share": round(run["client_cpu_s"] / machine_s, 3),
     }
 

@@ -17,15 +17,19 @@ Trial = Callable[[float, float], Json]
 
 
 def measure_steady_rate(target: LoadTarget, seconds: float) -> Json | None:
-    """Returns the results of the fastest run that held the limits for ``seconds``, if any did."""
+    """Returns the results of the fastest run that held the limits for ``seconds``, if any did.
+
+    Its ``share_of_peak`` compares it with the best rate of a closed loop.
+    """
 
     def trial(rate: float, length_s: float) -> Json:
         count, limits = round(rate * length_s) + 1, {MAX_P95_US: 0.05, MAX_P99_US: 0.01}
         return run_open_loop(target, OpenLoopLoad(rate, count, _CONNECTIONS, limits=limits))
 
-    run_closed_loop(target, _CONNECTIONS // 4, _MIN_PROBE_S)  # warm-up
-    peak = run_closed_loop(target, _CONNECTIONS // 4, _MIN_PROBE_S)["requests_per_s"]
-    return find_steady_rate(trial, peak, seconds)
+    closed_loops = (run_closed_loop(target, _CONNECTIONS // 4, _MIN_PROBE_S) for _ in range(4))
+    peak = max(loop["requests_per_s"] for loop in closed_loops)
+    run = find_steady_rate(trial, peak, seconds)
+    return run and run | {"share_of_peak": round(run["requests_per_s"] / peak, 2)}
 
 
 def find_steady_rate(trial: Trial, peak: float, seconds: float) -> Json | None:

@@ -19,8 +19,9 @@ import orjson
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from tondo.app.cluster.lifecycle.service.processes import cluster_processes
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.cpu import measure_cpu, serving_processes, steal_time_s
+from tondo.examples.bench.cpu import actor_processes, measure_cpu, serving_processes, steal_time_s
 from tondo.examples.bench.deployed import require_cluster
 from tondo.examples.bench.load import (
     SEED,
@@ -138,6 +139,9 @@ def _measure(sandbox: Sandbox, entities: int) -> Json:
         )
 
     cached = [unseen.pop() for _ in range(requests)]
+    measure_peak_throughput(target(cached[:1]), 1, 1)  # an actor has then opened its store
+    actors = actor_processes(cluster_processes(cluster), "FeatureCache")
+    actor_bytes = max((actor.memory_info().rss for actor in actors), default=None)
     measure_peak_throughput(target(cached), 2 * requests, _CONNECTIONS)
     rounds, steal_s = [], steal_time_s()
     for _ in range(_ROUNDS):
@@ -153,6 +157,7 @@ def _measure(sandbox: Sandbox, entities: int) -> Json:
     return {
         **{f"{p}_ms": median(r[f"{p}_us"] for r in rounds) / 1_000 for p in ("p50", "p95", "p99")},
         "stolen_cpu_s": round(steal_s, 2),
+        "empty_cache_actor_bytes": actor_bytes,
         "hits_per_s": hits["requests_per_s"],
         "misses_per_s": peak.measured["requests_per_s"],
         "replica_cpu_us_per_miss": peak.us_per_request("replicas"),

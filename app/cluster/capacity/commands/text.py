@@ -24,6 +24,10 @@ def format_plan_lines(load: Workload, plan: CapacityEstimate, prices: Prices) ->
         f"from {format_count(load.views, 'view')}: {format_count(replicas.number, 'replica')}, "
         f"{replicas.cpu_us:,.0f} µs of CPU time per prediction"
     )
+    yield (
+        f"Assumes --entities {load.entities}, --availability {load.availability:g} and "
+        f"{'Cassandra' if plan.has_cassandra else 'Redis'} as the online store"
+    )
     yield from _format_table("NODES", ["NUMBER", "EACH", "NEEDED", "PER MONTH", "DECIDED BY"], [
         [row.kind, _format_node_count(row), _format_node_size(prices.nodes[row.kind]),
          _format_requirements(row),
