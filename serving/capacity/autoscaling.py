@@ -77,8 +77,8 @@ class ByBusyTime:
     """An autoscaling policy for Serve. Delays are in seconds.
 
     Important models get at least ``redundant`` replicas, so that they survive the loss of one.
-    Load adds a replica only if ``min_free_cores`` are free for it. With fewer, it would take from
-    the others what it adds, and split their batches.
+    Load adds a replica only if ``min_free_cores`` would be free even with the others at a full core
+    each. With fewer, it would take from them what it adds, and split their batches.
     """
 
     def __init__(
@@ -107,7 +107,8 @@ class ByBusyTime:
             minimum = max(minimum, self._redundant_replicas)
         free_cores = context.aggregated_metrics.get(FREE_CORES_METRIC)
         if self._min_free_cores and free_cores:
-            room = math.floor(min(free_cores.values()) + 1 - self._min_free_cores)
+            headroom = sum(max(1 - load, 0) for load in loads.values())
+            room = math.floor(min(free_cores.values()) - headroom + 1 - self._min_free_cores)
             maximum = min(maximum, max(minimum, current_count, len(free_cores) + room))
         pressures = context.aggregated_metrics.get(QUEUE_METRIC, {})
         minimum = max(minimum, replicas_for_queueing(pressures.values()))

@@ -48,6 +48,13 @@ def test_a_single_machine_gets_only_replicas_that_have_a_core(free_cores, replic
     assert [scaled.after(10, 99.0, queue=2) for _ in range(3)] == [1, replicas, replicas]
 
 
+@pytest.mark.parametrize(("free_cores", "replicas"), [(0.6, 1), (0.8, 1), (0.9, 2)])
+def test_a_new_replica_does_not_get_the_core_that_another_can_still_use(free_cores, replicas):
+    scaled = Scaled()
+    scaled.policy, scaled.free_cores = ByBusyTime(min_free_cores=0.5), free_cores
+    assert [scaled.after(10, 0.65) for _ in range(3)][-1] == replicas
+
+
 def test_a_full_machine_keeps_its_replicas_and_their_redundancy():
     scaled = Scaled()
     scaled.policy = ByBusyTime(redundant=2, min_free_cores=0.5)
