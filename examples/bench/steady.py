@@ -42,6 +42,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     seconds = resolve_size(size, DURATION_S, _MIN_DURATION_S, "seconds")
     target, package = deployed_target(platform), load_champion(platform)
     steal_s, results = steal_time_s(), {"flights": _measure(target, seconds)}
+    replicas = len(serving_processes(require_cluster(platform))["replicas"])
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as name:
         folder = Path(name)
         peers = configure_baselines(package, folder, platform.settings.bench.mlserver_python)
@@ -61,7 +62,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
         values={
             "seconds": seconds,
             "store": platform.settings.online.store,
-            "replicas": len(serving_processes(require_cluster(platform))["replicas"]),
+            "replicas": replicas,
+            "requests_per_s_per_replica": round(rates["flights"] / replicas),
             "stolen_cpu_s": round(steal_time_s() - steal_s, 2),
             **results,
         },
@@ -81,7 +83,6 @@ def _measure(target: LoadTarget, seconds: float) -> Json:
     return {
         "requests_per_s": run["requests_per_s"],
         **{f"{name}_ms": run[f"{name}_us"] / 1_000 for name in ("p50", "p95", "p99")},
-        "share_of_peak": run["share_of_peak"],
         "client_cpu_share": round(run["client_cpu_s"] / machine_s, 3),
     }
 

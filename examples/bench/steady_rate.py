@@ -17,10 +17,7 @@ Trial = Callable[[float, float], Json]
 
 
 def measure_steady_rate(target: LoadTarget, seconds: float) -> Json | None:
-    """Returns the results of the fastest run that held the limits for ``seconds``, if any did.
-
-    Its ``share_of_peak`` compares it with the best rate of a closed loop.
-    """
+    """Returns the results of the fastest run that held the limits for ``seconds``, if any did."""
 
     def trial(rate: float, length_s: float) -> Json:
         count, limits = round(rate * length_s) + 1, {MAX_P95_US: 0.05, MAX_P99_US: 0.01}
@@ -28,8 +25,7 @@ def measure_steady_rate(target: LoadTarget, seconds: float) -> Json | None:
 
     closed_loops = (run_closed_loop(target, _CONNECTIONS // 4, _MIN_PROBE_S) for _ in range(4))
     peak = max(loop["requests_per_s"] for loop in closed_loops)
-    run = find_steady_rate(trial, peak, seconds)
-    return run and run | {"share_of_peak": round(run["requests_per_s"] / peak, 2)}
+    return find_steady_rate(trial, peak, seconds)
 
 
 def find_steady_rate(trial: Trial, peak: float, seconds: float) -> Json | None:

@@ -14,7 +14,7 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.settings import CONFIG_DIR
 
 _DEFAULTS_FILE = CONFIG_DIR / "capacity" / "measured.json"
-STEADY_SHARE = "steady.flights.share_of_peak"
+STEADY_RATE = "steady.requests_per_s_per_replica"
 _REPORT_HINT = "Create a report with tondo bench NAME --json FILE."
 
 
@@ -47,7 +47,7 @@ def load_measurements(file: Path | None = None) -> Measurements:
     overrides: dict[str, BenchmarkValue] = {}
     for report in _read_reports(file):
         overrides |= _extract_measurements(report, file.name)
-        if report.get("name") == "steady" and STEADY_SHARE not in overrides:
+        if report.get("name") == "steady" and STEADY_RATE not in overrides:
             raise BadInput(
                 f"{file} has no steady rate, because no rate held the latency limits",
                 "Measure on a quiet machine: tondo bench steady --json steady.json",

@@ -6,7 +6,7 @@ import math
 from dataclasses import dataclass
 
 from tondo.app.cluster.capacity.results import Workload
-from tondo.app.cluster.capacity.service.measurements import STEADY_SHARE, Measurements
+from tondo.app.cluster.capacity.service.measurements import STEADY_RATE, Measurements
 from tondo.serving.capacity.autoscaling import TARGET_LOAD
 from tondo.serving.capacity.caches import PopularityDistribution
 
@@ -17,6 +17,7 @@ REPLICA_CACHE_TTL_S, SHARED_CACHE_TTL_S = 60.0, 300.0
 _MIN_VIEWS, _MAX_VIEWS = 1, 5
 """The number of views per request in the online store benchmarks."""
 _MAX_ITERATIONS = 100
+_REPLICA_CPU_US = "serving.replicas_cpu_us_per_prediction"
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +65,7 @@ def plan_replicas(
     """
     min_replicas = max(1, math.ceil(workload.models * workload.model_bytes / model_bytes))
     base_cpu_us, replica_count = _prediction_cpu_us(workload, benchmarks), min_replicas
-    load = min(TARGET_LOAD, benchmarks[STEADY_SHARE])
+    load = min(TARGET_LOAD, benchmarks[STEADY_RATE] * benchmarks[_REPLICA_CPU_US] / 1e6)
     for _ in range(_MAX_ITERATIONS):
         reads = plan_reads(workload, popularity, benchmarks, replica_count, has_cassandra)
         cpu_us = base_cpu_us + reads.redis.client_us + reads.cassandra.client_us
@@ -83,7 +84,7 @@ def _prediction_cpu_us(workload: Workload, benchmarks: Measurements) -> float:
     For requests smaller than the benchmark's, only the feature lookup is scaled down. For larger
     requests, the total is scaled up, which gives an upper bound.
     """
-    total_us = benchmarks["serving.replicas_cpu_us_per_prediction"]
+    total_us = benchmarks[_REPLICA_CPU_US]
     scale = max(workload.features / BENCHMARK_FEATURES, workload.views / BENCHMARK_VIEWS)
     if scale >= 1:
         return total_us * scale

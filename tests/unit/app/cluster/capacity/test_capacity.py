@@ -62,7 +62,8 @@ def test_replicas_are_sized_from_the_steady_rate(tmp_path: Path) -> None:
     """Up to the load at which the autoscaler adds one."""
 
     def replicas(share):
-        values = {"flights": {"share_of_peak": share}}
+        peak = 1e6 / load_measurements()["serving.replicas_cpu_us_per_prediction"]
+        values = {"requests_per_s_per_replica": share * peak}
         (report := tmp_path / "steady.json").write_text(
             json.dumps({"name": "steady", "values": values})
         )
@@ -74,7 +75,7 @@ def test_replicas_are_sized_from_the_steady_rate(tmp_path: Path) -> None:
         count, busy_cores = replicas(share)
         assert count == math.ceil(busy_cores / min(share, 0.6))
     with pytest.raises(BadInput, match="no rate held"):
-        replicas(None)
+        replicas(0)
 
 
 def test_the_plan_is_for_the_configured_store(tondo, monkeypatch):
