@@ -51,13 +51,13 @@ class _QuoteScanner:
         has_escapes = layout.escaped and not layout.spaced
         metachars, escape_sequence = (r'"\\', r'""|\\.') if has_escapes else ('"', '""')
         simple_value = (
-            rf'(?<![^{delimiters}])"[^{metachars}\r\n]*'
-            rf'(?:""[^{metachars}\r\n]*)*"(?![^{delimiters}])'
+            rf'(?<![^{delimiters}])"[^{metachars}\r\n]*+'
+            rf'(?:""[^{metachars}\r\n]*+)*+"(?![^{delimiters}])'
         )
         literal_quote = rf'(?<=[^{delimiters} ])"' + (r'|\\."*' if has_escapes else "")
         # Ordinary text is skipped in one match, because a step in Python for each value is slow.
         self._ordinary_text_pattern = re.compile(
-            rf"[^{metachars}]*(?:(?:{simple_value}|{literal_quote})[^{metachars}]*)*", re.S
+            rf"[^{metachars}]*+(?:(?:{simple_value}|{literal_quote})[^{metachars}]*+)*+", re.S
         )
         self._quoted_text_pattern = re.compile(
             rf"[^{metachars}]*(?:(?:{escape_sequence})[^{metachars}]*)*", re.S

@@ -18,6 +18,7 @@ import pyarrow.compute as pc
 from tondo.features.findings import Finding
 from tondo.features.reading.format import Format
 from tondo.features.system.files import is_partition
+from tondo.features.values.distinct import sorted_distinct
 from tondo.features.values.dtypes import DType
 
 ColumnName = tuple[str, str]
@@ -83,6 +84,8 @@ class DraftColumn:
     @cached_property
     def distinct_count(self) -> int:
         """The number of distinct non-null values."""
+        if self.dtype in ("int", "time"):  # sorting is several times as fast as hashing
+            return len(sorted_distinct(np.asarray(self.values.drop_null())))
         return int(self.codes.max(initial=-1)) + 1
 
     @cached_property

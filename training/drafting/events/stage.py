@@ -36,6 +36,7 @@ from tondo.training.drafting.prepare.stage import PreparedTables
 from tondo.training.drafting.profile.event_times import linked_event_time
 from tondo.training.drafting.profile.measures import (
     count_groups,
+    count_keys,
     is_unique,
     key_codes,
     take_rows,
@@ -223,8 +224,7 @@ def _choose_spine(
 
 def _has_spread_lines(label: EventLabel) -> bool:
     baskets, moments = (
-        count_groups(key_codes(label.table, [*label.key, label.basket, *time]))
-        for time in ([], [label.time])
+        count_keys(label.table, [*label.key, label.basket, *time]) for time in ([], [label.time])
     )
     return moments > 1.005 * baskets
 

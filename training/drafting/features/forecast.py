@@ -30,11 +30,10 @@ from tondo.training.drafting.features.views import (
 )
 from tondo.training.drafting.profile.measures import (
     correlation,
-    count_groups,
+    count_keys,
     has_last_row,
     is_numeric,
     is_unique,
-    key_codes,
     take_rows,
 )
 from tondo.training.drafting.profile.periods import (
@@ -99,7 +98,7 @@ def forecast_views(
     sizes = sorted({3, min(_MAX_ROWS // 4, seasons[0] if seasons else 7)})
     windows: dict[str, Duration | EventCount]
     windows = {f"_last_{size}": f.events(size) for size in [*sizes, 4 * sizes[-1]]}
-    window = default_window(times, count_groups(key_codes(table, main.series)))
+    window = default_window(times, count_keys(table, main.series))
     is_ordered = has_last_row(table, main.series, main.time)
     if not is_ordered:
         windows = {window_suffix(window): window}

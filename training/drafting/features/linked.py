@@ -22,10 +22,9 @@ from tondo.training.drafting.features.views import (
 )
 from tondo.training.drafting.profile.measures import (
     category_values,
-    count_groups,
+    count_keys,
     is_numeric,
     is_unique,
-    key_codes,
 )
 from tondo.training.drafting.profile.periods import aligned_period
 from tondo.training.drafting.screen.results import History, Lookup
@@ -68,7 +67,7 @@ def history_view(history: History, main: MainTable) -> View:
     table, times = history.table, history.table.columns[history.time]
     keys, windows = history.join.other_columns, []
     if main.time:
-        default = default_window(times, count_groups(key_codes(table, keys)))
+        default = default_window(times, count_keys(table, keys))
         windows = [*dict.fromkeys([default, *candidate_windows(times)[:3]])]
     features: list[FeatureEntry] = [
         (f"count{window_suffix(window)}", f.count().over(window)) for window in windows

@@ -21,7 +21,7 @@ from tondo.training.drafting.features.views import (
 from tondo.training.drafting.profile.measures import (
     category_values,
     correlation,
-    count_groups,
+    count_keys,
     has_last_row,
     is_unique,
     key_codes,
@@ -53,9 +53,7 @@ def choose_history_keys(
         key
         for key in main.recurring_keys()
         # The lines of an order have no earlier rows.
-        if key[-1] in names
-        and count_groups(key_codes(table, [*key, main.time]))
-        > 1.1 * count_groups(key_codes(table, key))
+        if key[-1] in names and count_keys(table, [*key, main.time]) > 1.1 * count_keys(table, key)
     ]
     # A name, such as a country's, is a key too if its earlier labels say something.
     keys += [
@@ -79,7 +77,7 @@ def own_history_view(
 ) -> View:
     """Returns a view of the entity's earlier rows. With a ``delay`` (µs), it reads their labels."""
     table, times = main.table, main.table.columns[main.time]
-    window = default_window(times, count_groups(key_codes(table, key)))
+    window = default_window(times, count_keys(table, key))
     suffix, reads = window_suffix(window), [*quantities[:_MAX_QUANTITIES]]
     features: list[FeatureEntry] = [
         (f"count{suffix}", f.count().over(window)),

@@ -31,9 +31,8 @@ from tondo.training.drafting.profile.key_names import (
     table_stems,
 )
 from tondo.training.drafting.profile.measures import (
-    count_groups,
+    count_keys,
     is_unique,
-    key_codes,
     matching_rows,
     take_rows,
 )
@@ -154,11 +153,9 @@ def _complete_composite_key(
     if not pairs or find_event_time(other, known=LOW_OVERLAP):
         return
     key_names, other_key_names = ([pair[side] for pair in pairs] for side in (0, 1))
-    if other.rows - count_groups(key_codes(other, other_key_names)) < MIN_VALUES:
+    if other.rows - count_keys(other, other_key_names) < MIN_VALUES:
         return
-    if (
-        count_groups(key_codes(table, key_names)) == table.rows
-    ):  # the other has the parts of each row
+    if count_keys(table, key_names) == table.rows:  # the other has the parts of each row
         return
     keys_by_name = {key.name: key for key in keys}
 
@@ -177,7 +174,7 @@ def _complete_composite_key(
             or target.column.distinct_count > MAJORITY_OVERLAP * other.rows
         ):
             continue
-        if count_groups(key_codes(other, [*other_key_names, name])) < other.rows:
+        if count_keys(other, [*other_key_names, name]) < other.rows:
             continue
         link = Link(source.name, target.name, is_likely=True)
         if match_rate(name) > max(MAJORITY_OVERLAP, HIGH_OVERLAP * match_rate()):

@@ -10,7 +10,7 @@ from tondo.training.drafting.link.paths import JoinPaths, find_predecessors, fin
 from tondo.training.drafting.profile.event_times import is_update_time, linked_event_time
 from tondo.training.drafting.profile.ids import value_columns
 from tondo.training.drafting.profile.key_names import strip_key_marker
-from tondo.training.drafting.profile.measures import count_groups, is_unique, key_codes
+from tondo.training.drafting.profile.measures import count_keys, is_unique
 from tondo.training.drafting.steps.marked_rows import without_marked_rows
 from tondo.training.drafting.steps.running import (
     JoinKeys,
@@ -135,7 +135,7 @@ def _new_names(
 
 def _duplicate_key_reason(table: Table, join: JoinKeys) -> str:
     """Returns the reason to skip a lookup table with a few duplicate keys, or ""."""
-    duplicate_count = table.rows - count_groups(key_codes(table, join.other_columns))
+    duplicate_count = table.rows - count_keys(table, join.other_columns)
     if not 0 < duplicate_count <= table.rows / 10:
         return ""
     keys = " and ".join(join.other_columns)

@@ -8,9 +8,8 @@ from dataclasses import dataclass
 from tondo.training.drafting.link.links import Links
 from tondo.training.drafting.profile.event_times import find_validity, linked_event_time
 from tondo.training.drafting.profile.measures import (
-    count_groups,
+    count_keys,
     is_unique,
-    key_codes,
     matching_rows,
 )
 from tondo.training.drafting.steps.running import JoinKeys
@@ -112,10 +111,8 @@ def _candidate_joins(table: Table, other: Table, links: Links) -> list[JoinKeys]
         return single_key_joins if is_event else unique_joins
     left, right = (tuple(names) for names in zip(*pairs, strict=True))
     if len(pairs) > 1 and len(set(left)) == len(set(right)) == len(pairs):
-        max_group_count = max(
-            count_groups(key_codes(other, join.other_columns)) for join in single_key_joins
-        )
-        group_count = count_groups(key_codes(other, right))
+        max_group_count = max(count_keys(other, join.other_columns) for join in single_key_joins)
+        group_count = count_keys(other, right)
         has_match = matching_rows(table.select(left), other.select(right)) >= 0
         if group_count > max_group_count and has_match.mean() > _MIN_MATCH_RATE:
             is_timed = linked_event_time(other) and not is_unique(other, right)

@@ -22,7 +22,7 @@ from tondo.training.drafting.prepare.time_parts import (
     with_time_column,
 )
 from tondo.training.drafting.profile.key_names import is_id_name
-from tondo.training.drafting.profile.measures import count_groups, key_codes
+from tondo.training.drafting.profile.measures import count_keys
 from tondo.training.drafting.steps.running import unused_name
 from tondo.training.drafting.tables import Table
 
@@ -157,7 +157,7 @@ def _is_panel(table: Table, year: str) -> bool:
     ]
     names = [n for n in names if table.columns[n].distinct_count <= table.rows / 2][:_MAX_KEYS]
     for key in (*itertools.combinations(names, 1), *itertools.combinations(names, 2)):
-        is_dense = table.rows >= 0.6 * years.distinct_count * count_groups(key_codes(table, key))
-        if is_dense and count_groups(key_codes(table, [*key, year])) >= 0.98 * table.rows:
+        is_dense = table.rows >= 0.6 * years.distinct_count * count_keys(table, key)
+        if is_dense and count_keys(table, [*key, year]) >= 0.98 * table.rows:
             return True
     return False

@@ -19,7 +19,11 @@ from tondo.training.drafting.profile.key_names import (
     may_be_id_name,
     table_stems,
 )
-from tondo.training.drafting.profile.measures import combine_codes, count_groups, key_codes
+from tondo.training.drafting.profile.measures import (
+    combine_codes,
+    count_groups,
+    count_keys,
+)
 from tondo.training.drafting.steps import functions
 from tondo.training.drafting.steps.functions import file_label, prefix_ids
 from tondo.training.drafting.steps.running import run_step
@@ -54,7 +58,7 @@ def _resolve_repeats(table: Table, options: InitOptions) -> Table:
     ):
         return table
     same = [key.name, *filter(None, [time])]
-    replaced = table.rows - count_groups(key_codes(table, same))
+    replaced = table.rows - count_keys(table, same)
     # Rows of the main table without a time may be snapshots, each with its own label.
     if 2 * replaced > repeats and (time or table.name != options.main) and table.is_complete:
         change = f"has only the last file's row for each {' and '.join(same)}"

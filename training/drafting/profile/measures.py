@@ -8,7 +8,9 @@ from functools import reduce
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
+from tondo.features.values.distinct import sorted_distinct
 from tondo.training.drafting.tables import DraftColumn, Floats, Ints, Table
 
 
@@ -24,8 +26,12 @@ def take_rows(column: DraftColumn, rows: Ints) -> DraftColumn:
 
 def combine_codes(first: Ints, second: Ints) -> Ints:
     """Returns a zero-based code for each distinct pair of codes, and -1 if either is -1."""
-    pairs = pa.array(first * (count_groups(second) + 1) + second, mask=(first < 0) | (second < 0))
-    return DraftColumn("", "int", pairs).codes
+    pairs = _pair_numbers(first, second)
+    return DraftColumn("", "int", pa.array(pairs, mask=pairs < 0)).codes
+
+
+def _pair_numbers(first: Ints, second: Ints) -> Ints:
+    return np.where((first < 0) | (second < 0), -1, first * (count_groups(second) + 1) + second)
 
 
 def group_codes(columns: Iterable[DraftColumn]) -> Ints:
@@ -43,6 +49,15 @@ def count_groups(codes: Ints) -> int:
     return int(codes.max(initial=-1)) + 1
 
 
+def count_keys(table: Table, names: Iterable[str]) -> int:
+    """Counts the distinct rows of the named columns, without those that have a null."""
+    *others, last = table.select(names)
+    if not others:
+        return last.distinct_count
+    pairs = _pair_numbers(group_codes(others), last.codes)
+    return len(sorted_distinct(pairs[pairs >= 0]))
+
+
 def count_pairs(codes: Ints) -> int:
     """Counts the pairs of rows that share a code. Codes must be non-negative."""
     counts = np.bincount(codes)
@@ -51,21 +66,23 @@ def count_pairs(codes: Ints) -> int:
 
 def is_unique(table: Table, names: Sequence[str]) -> bool:
     """Checks whether the columns form a unique key, ignoring rows with nulls."""
-    if len(names) == 1:
-        return table.columns[names[0]].distinct_count == table.columns[names[0]].non_null_count
-    codes = key_codes(table, names)
-    return count_groups(codes) == int((codes >= 0).sum())
+    return count_keys(table, names) == _count_complete_rows(table, names)
 
 
 def has_last_row(table: Table, key: Sequence[str], time: str) -> bool:
     """Checks whether an entity's last row means something, because few rows share their time."""
-    codes = key_codes(table, [*key, time])
-    return count_groups(codes) >= 0.9 * int((codes >= 0).sum())
+    return count_keys(table, [*key, time]) >= 0.9 * _count_complete_rows(table, [*key, time])
+
+
+def _count_complete_rows(table: Table, names: Sequence[str]) -> int:
+    return int(reduce(pc.and_, (each.values.is_valid() for each in table.select(names))).true_count)
 
 
 def shared_codes(left: Sequence[DraftColumn], right: Sequence[DraftColumn]) -> tuple[Ints, Ints]:
     """Encodes two tables' keys so that equal keys have equal group codes."""
-    pairs = zip(left, right, strict=True)
+    pairs = [*zip(left, right, strict=True)]
+    if all(a is b for a, b in pairs):
+        return (codes := group_codes(left)), codes
     codes = group_codes(
         [replace(a, values=pa.concat_arrays([a.values, b.values])) for a, b in pairs]
     )

@@ -39,7 +39,7 @@ def drop_placeholder_times(times: Ints) -> Ints:
 
 def aligned_period(times: DraftColumn, zone: str) -> str:
     """Returns the longest period (year to day) to which all times are aligned, or ""."""
-    timestamps = times.values.drop_null().unique().cast(pa.timestamp("us", zone))
+    timestamps = pa.array(sorted_distinct(times.times), pa.timestamp("us", zone))
     local_times = np.asarray(pc.local_timestamp(timestamps))
     days = local_times.astype("datetime64[D]")
     if (days != local_times).any():

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from tondo.training.drafting.profile.measures import shared_codes
+from tondo.training.drafting.profile.measures import count_groups, shared_codes
 from tondo.training.drafting.tables import DraftColumn, Floats, Ints
 
 
@@ -33,7 +33,9 @@ class PriorEvents:
         positions = codes[rows] * (len(self._times) + 1) + ranks
         order = np.argsort(positions, kind="stable")
         self._rows, self._positions = rows[order], positions[order]
-        self._start_indices, self._end_indices = self._index(-np.inf), self._index(self._moments)
+        sizes = np.bincount(codes[rows] + 1, minlength=count_groups(self._codes) + 1)
+        self._start_indices = np.append(0, np.cumsum(sizes))[self._codes + 1]
+        self._end_indices = self._index(self._moments)
 
     def _index(self, timestamps: Floats | float) -> Ints:
         """Returns the index of each key's first event at or after the given timestamp."""

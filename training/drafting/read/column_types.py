@@ -74,9 +74,7 @@ def infer_table_types(
     is_outcome: ColumnPredicate,
 ) -> TableTypes:
     """Infers column types. Raises BadInput, suggesting an option, for ambiguous values."""
-    values = {
-        raw.name: ValueCounts.from_strings(raw.concat_strings()) for raw in columns if raw.parts
-    }
+    values = {raw.name: ValueCounts.of(*raw.count_strings()) for raw in columns if raw.parts}
     findings: list[Finding] = []
     if format.dates is None:
         dates = [raw for raw in columns if raw.parts and looks_like_dates(values[raw.name])]
@@ -209,20 +207,19 @@ def _infer_from_text(
         return inferred
     if is_time:
         return infer_time_type(raw_column, column, values, is_required=True)
-    if not raw_column.is_text and _infer_basic_type(column, raw_column.concat_strings()) == "bool":
+    strings, _ = raw_column.count_strings()
+    if not raw_column.is_text and _infer_basic_type(column, strings) == "bool":
         return InferredType("bool")
     labels = normalize_labels(raw_column, is_outcome=is_outcome)
     if labels.read_as and not raw_column.is_text:
-        dtype = _infer_basic_type(
-            column, replace_values(raw_column.concat_strings(), labels.read_as)
-        )
+        dtype = _infer_basic_type(column, replace_values(strings, labels.read_as))
         labels.dtype = dtype if dtype in ("bool", "int") else "str"
     labels.findings += inferred.findings if inferred and labels.dtype == "str" else []
     return labels
 
 
 def _infer_basic_type(column: ColumnContext, strings: pa.Array) -> str | None:
-    return to_logical_type(infer_text_type(column, strings.unique()))[0]
+    return to_logical_type(infer_text_type(column, strings))[0]
 
 
 def _parse_numeric_times(

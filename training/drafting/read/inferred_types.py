@@ -91,11 +91,11 @@ class ValueCounts:
     texts: pa.Array
     counts: pa.Array
     placeholders: list[str]
+    _shares: dict[str, float] = field(default_factory=dict, init=False)
 
     @classmethod
-    def from_strings(cls, texts: pa.Array) -> ValueCounts:
-        """Builds the value counts for a string column."""
-        distinct_values, counts = texts.drop_null().value_counts().flatten()
+    def of(cls, distinct_values: pa.Array, counts: pa.Array) -> ValueCounts:
+        """Sets the missing values apart from a column's other distinct strings."""
         trimmed_values = pc.utf8_trim_whitespace(distinct_values)
         is_missing = pc.is_in(pc.utf8_lower(trimmed_values), _NULL_MARKERS)
         is_custom_marker = pc.and_(is_missing, pc.invert(pc.is_in(trimmed_values, NULL_MARKERS)))
@@ -113,19 +113,23 @@ class ValueCounts:
 
     def count_rows_with(self, strings: Iterable[str]) -> int:
         """Counts the rows whose value is in ``strings``."""
-        mask = pc.is_in(self.texts, pa.array(list(strings), pa.string()))
+        if not (strings := list(strings)):
+            return 0
+        mask = pc.is_in(self.texts, pa.array(strings, pa.string()))
         return int(pc.sum(self.counts.filter(mask)).as_py() or 0)
 
     def share(self, pattern: str) -> float:
         """Returns the fraction of rows that match a regular expression."""
-        rows = pc.sum(self.counts.filter(match_texts(self.texts, pattern))).as_py()
-        return (rows or 0) / max(1, self.rows)
+        if pattern not in self._shares:
+            rows = pc.sum(self.counts.filter(match_texts(self.texts, pattern))).as_py()
+            self._shares[pattern] = (rows or 0) / max(1, self.rows)
+        return self._shares[pattern]
 
     def values_excluding(self, texts: Iterable[str]) -> pa.Array:
         """Returns the distinct strings that are not in ``texts``."""
-        return self.texts.filter(
-            pc.invert(pc.is_in(self.texts, pa.array(list(texts), pa.string())))
-        )
+        if not (texts := list(texts)):
+            return self.texts
+        return self.texts.filter(pc.invert(pc.is_in(self.texts, pa.array(texts, pa.string()))))
 
     def find_invalid(self, parse: Callable[[pa.Array], Any]) -> tuple[dict[str, BadColumn], bool]:
         """Returns the first strings that ``parse`` rejects, and whether they are rare."""

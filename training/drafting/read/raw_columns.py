@@ -61,6 +61,7 @@ class RawColumn:
     problem: str = ""
     headers: dict[str, str] = field(default_factory=dict)
     is_code: bool = False
+    _counts: tuple[pa.Array, pa.Array] | None = None
 
     @property
     def nbytes(self) -> int:
@@ -72,6 +73,16 @@ class RawColumn:
         """Returns all string chunks as a single array."""
         chunks = [part.texts for part in self.parts]
         return chunks[0] if len(chunks) == 1 else pa.concat_arrays(chunks)
+
+    def count_strings(self) -> tuple[pa.Array, pa.Array]:
+        """Returns the distinct strings in the order of the rows, and their counts."""
+        if self._counts is None:
+            self._counts = count_values(pa.chunked_array([part.texts for part in self.parts]))
+        return self._counts
+
+    def clear(self) -> None:
+        """Drops the values."""
+        self.parts, self.typed, self._counts = [], [], None
 
     def location_of(self, text: str) -> str:
         """Returns the file and row where a value first occurs."""
@@ -103,6 +114,12 @@ class RawColumn:
             self.has_numbers = True
         strings = [v if v is None or isinstance(v, str) else json.dumps(v) for v in values]
         return pa.array(strings, pa.string())
+
+
+def count_values(values: pa.Array | pa.ChunkedArray) -> tuple[pa.Array, pa.Array]:
+    """Returns the distinct values that are not null, and their counts."""
+    distinct_values, counts = values.drop_null().value_counts().flatten()
+    return distinct_values, counts
 
 
 def read_raw_columns(files: Sequence[DataFile], format: Format) -> list[RawColumn]:

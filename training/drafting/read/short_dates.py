@@ -21,7 +21,7 @@ from tondo.training.drafting.read.inferred_types import (
     InferredType,
     ValueCounts,
 )
-from tondo.training.drafting.read.raw_columns import RawColumn
+from tondo.training.drafting.read.raw_columns import RawColumn, count_values
 from tondo.training.drafting.read.text_patterns import match_texts
 from tondo.training.drafting.tables import UnparsedTime
 
@@ -82,7 +82,7 @@ def detect_unparsed_time(raw: RawColumn) -> UnparsedTime | None:
     """Returns an ``UnparsedTime`` if a text column's name or values suggest a time."""
     if _BIRTH_NAME_PATTERN.search(raw.name) or is_id_name(raw.name) or not raw.parts:
         return None
-    strings = raw.concat_strings().drop_null().unique()[:_SAMPLE_SIZE]
+    strings = raw.count_strings()[0][:_SAMPLE_SIZE]
     if pc.all(pc.match_substring_regex(strings, r"^\d{4}(\.\d+)?$|^\d\d?:\d\d")).as_py():
         return None  # years and times of day are combined with other columns later
     has_date_name = _EXPLICIT_DATE_NAME.search(raw.name) and not _DURATION_NAME.search(raw.name)
@@ -125,7 +125,7 @@ def infer_short_date_format(
 
     ``is_fixed`` means that other columns depend on the current ``dates`` option.
     """
-    values, date_format = ValueCounts.from_strings(strings), column.format.dates
+    values, date_format = ValueCounts.of(*count_values(strings)), column.format.dates
     invalid_values, times_by_format = {}, {}
     for dates in (*DATE_ORDERS, MONTH_DATES):
         trial_column = replace(column, format=replace(column.format, dates=dates))

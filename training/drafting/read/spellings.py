@@ -27,7 +27,7 @@ _BOOLEAN_OPPOSITES = {"t": "f", "f": "t", "1": "0", "0": "1"}
 def normalize_labels(raw_column: RawColumn, *, is_outcome: bool) -> InferredType:
     """Maps label variants to the most common spelling, and placeholders and typos to null."""
     inferred = InferredType("str")
-    distinct_values, rows = raw_column.concat_strings().drop_null().value_counts().flatten()
+    distinct_values, rows = raw_column.count_strings()
     if len(distinct_values) > _MAX_KEYS:
         return inferred
     counts = dict(zip(distinct_values.to_pylist(), rows.to_pylist(), strict=True))

@@ -94,7 +94,8 @@ def _read_table(
     for raw in raw_columns:
         raw.is_code = is_code(raw)
         if is_dropped(raw) and not is_outcome(raw):
-            raw.problem, raw.parts, raw.typed = DROPPED_REASON, [], []
+            raw.problem = DROPPED_REASON
+            raw.clear()
         require_same_decimal_separator(raw)
     require_same_encoding(raw_columns, format.encoding)
     inference = infer_table_types(raw_columns, format, is_time, is_outcome)
@@ -102,7 +103,7 @@ def _read_table(
     local_zone, optional_columns = format.zone or _stored_zone(raw_columns), []
     for raw in raw_columns:
         findings += header_warnings(raw.headers)
-        raw.parts, raw.typed = [], []  # frees memory for the typed rows
+        raw.clear()  # frees memory for the typed rows
         if not (types[raw.name].dtype and (lacking := _files_missing_column(raw, files))):
             continue
         if 2 * len(lacking) > len(files) and not (is_time(raw) or is_outcome(raw)):

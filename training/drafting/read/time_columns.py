@@ -63,7 +63,12 @@ _SENTINELS_BY_RANGE = (
     (1900e10, 2100e10, [day * 10**6 + time for day in _SENTINEL_DATES for time in (0, 23_59_59)]),
 )
 """The (minimum, maximum, open-ended sentinels) for each numeric date format."""
-_PLACEHOLDER_PATTERN = r"^(0|-1|10101|[2-9]999\d{4}|9{6,}|253402\d{6}(\d{3})*|9223372036854775807)$"
+_PLACEHOLDERS = (0, -1, 1_01_01, 2**63 - 1, *(10**digits - 1 for digits in range(6, 19)))
+_PLACEHOLDER_RANGES = (
+    *((year * 10**4, year * 10**4 + 9_999) for year in range(2999, 10_000, 1_000)),
+    *((253_402 * 10**digits, 253_403 * 10**digits - 1) for digits in (6, 9, 12)),
+)
+"""Dates in the years 2999 to 9999 as YYYYMMDD, and the end of 9999 in s, ms and µs."""
 _MIN_DAYS, _MIN_ROWS = 20, 100
 _OUTLIER_FACTOR = 5
 """A time is an outlier if its distance from the others exceeds this multiple of their span."""
@@ -268,8 +273,11 @@ def _range_without_sentinels(numbers: Floats) -> tuple[float, float]:
 
 def placeholder_mask(numbers: pa.Array) -> pa.Array:
     """Returns a mask of the sentinel numbers that databases use for a missing timestamp."""
-    strings = numbers.cast(pa.int64(), safe=False).cast(pa.string())
-    return pc.match_substring_regex(strings, _PLACEHOLDER_PATTERN).fill_null(False)
+    integers = np.asarray(numbers.cast(pa.int64(), safe=False).fill_null(1))
+    is_placeholder = np.isin(integers, _PLACEHOLDERS)
+    for first, last in _PLACEHOLDER_RANGES:
+        is_placeholder |= (integers >= first) & (integers <= last)
+    return pa.array(is_placeholder)
 
 
 def invalid_time_numbers(numbers: pa.Array) -> pa.Array:

@@ -16,7 +16,7 @@ from tondo.training.drafting.profile.event_times import (
     linked_event_time,
 )
 from tondo.training.drafting.profile.key_names import is_entity_name, table_stems
-from tondo.training.drafting.profile.measures import count_groups, is_unique, key_codes
+from tondo.training.drafting.profile.measures import count_keys, is_unique
 from tondo.training.drafting.screen.histories import (
     OpenRows,
     screen_events,
@@ -153,7 +153,7 @@ def _has_stray_duplicates(join: SampledJoin, time: str) -> bool:
         or column.distinct_count < (0.9 if time else 0.5) * column.non_null_count
     ):
         return False
-    if time and count_groups(key_codes(table, [*keys, time])) > column.distinct_count:
+    if time and count_keys(table, [*keys, time]) > column.distinct_count:
         return False  # they are versions
     count = column.non_null_count - column.distinct_count
     message = (

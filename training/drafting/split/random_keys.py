@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import pyarrow as pa
 
 from tondo.features.offline.retrieval.splits import select_split
-from tondo.training.drafting.profile.measures import count_groups, key_codes
+from tondo.training.drafting.profile.measures import count_keys
 from tondo.training.drafting.tables import DraftColumn, Table
 from tondo.training.splits import RandomSplit
 
@@ -23,7 +23,7 @@ def find_balanced_seed(
     table: Table, split_by: Sequence[str], validation_fraction: float, test_fraction: float
 ) -> int:
     """Returns a seed that keeps split sizes close to their targets, even with few groups."""
-    if count_groups(key_codes(table, split_by)) > _SMALL_GROUP_COUNT:
+    if count_keys(table, split_by) > _SMALL_GROUP_COUNT:
         return 0
     rows = pa.table({name: table.columns[name].values[:_SAMPLE_SIZE] for name in split_by})
 
@@ -61,12 +61,12 @@ def find_identifying_columns(table: Table, outcome: DraftColumn) -> list[str]:
         :_MAX_COLUMNS
     ]
     names = [column.name for column in non_null_columns]
-    if names and count_groups(key_codes(table, names)) > _MIN_UNIQUE_FRACTION * table.rows:
+    if names and count_keys(table, names) > _MIN_UNIQUE_FRACTION * table.rows:
         usable_columns = non_null_columns
     key_names: list[str] = []
     for column in usable_columns[:_MAX_COLUMNS]:
         key_names.append(column.name)
-        if count_groups(key_codes(table, key_names)) > _MIN_UNIQUE_FRACTION * table.rows:
+        if count_keys(table, key_names) > _MIN_UNIQUE_FRACTION * table.rows:
             break
     return key_names
 
@@ -77,7 +77,7 @@ def are_chance_duplicates(table: Table, names: Sequence[str]) -> bool:
     Splitting on such columns would hold out whole segments, such as first-class women.
     """
     cardinalities = [table.columns[name].distinct_count for name in names]
-    group_count = count_groups(key_codes(table, names))
+    group_count = count_keys(table, names)
     return (
         max(cardinalities) <= _MAX_LEVELS
         and math.prod(cardinalities) / 4 <= group_count < table.rows / 2

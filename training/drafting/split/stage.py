@@ -10,10 +10,9 @@ from tondo.features.findings import Finding
 from tondo.features.values.distinct import sorted_distinct
 from tondo.training.drafting.options.arguments import InitOptions
 from tondo.training.drafting.profile.measures import (
-    count_groups,
+    count_keys,
     group_agreement,
     is_unique,
-    key_codes,
 )
 from tondo.training.drafting.profile.periods import format_duration_words
 from tondo.training.drafting.split.delays import estimate_delay
@@ -58,8 +57,8 @@ def choose_split(main: MainTable, options: InitOptions) -> Split:
         return _group_split(table, subject.key)
     if subject and subject.has_one_outcome and not is_unique(table, subject.key):
         # A split by time keeps an order's lines together too.
-        is_simultaneous = count_groups(key_codes(table, [*subject.key, main.time])) == count_groups(
-            key_codes(table, subject.key)
+        is_simultaneous = count_keys(table, [*subject.key, main.time]) == count_keys(
+            table, subject.key
         )
         if (
             options.key
@@ -109,9 +108,7 @@ def _time_split(main: MainTable, options: InitOptions) -> Split:
         findings = [Finding("inferred", reason, hint, label)] if evidence else []
         return Split(table, summary, delay=delay, gap=delay, findings=findings)
     reason += ", but the data covers too little time for such gaps in the split"
-    keys = [
-        key for key in main.recurring_keys() if count_groups(key_codes(table, key)) >= _MIN_SUBJECTS
-    ]
+    keys = [key for key in main.recurring_keys() if count_keys(table, key) >= _MIN_SUBJECTS]
     # If the labels of one time are alike, the training rows would reveal those of the test rows.
     if (
         keys

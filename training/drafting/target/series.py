@@ -12,6 +12,7 @@ from tondo.training.drafting.options.arguments import InitOptions
 from tondo.training.drafting.profile.key_names import is_entity_name
 from tondo.training.drafting.profile.measures import (
     count_groups,
+    count_keys,
     group_codes,
     key_codes,
     take_rows,
@@ -124,7 +125,7 @@ def _key_from_ids(table: Table, ids: Sequence[str]) -> tuple[str, ...]:
     key: list[str] = []
     for name in sorted(ids, key=lambda name: table.columns[name].distinct_count):
         if is_entity_name(name) or name.endswith("id"):
-            count = count_groups(key_codes(table, [*key, name]))
+            count = count_keys(table, [*key, name])
             key += (
                 [name]
                 if table.columns[name].distinct_count > 1 and count <= table.rows / 10

@@ -12,7 +12,7 @@ from tondo.training.drafting.draft import Draft
 from tondo.training.drafting.features.views import View
 from tondo.training.drafting.options.arguments import InitOptions
 from tondo.training.drafting.options.column_names import option_name
-from tondo.training.drafting.profile.measures import count_groups, key_codes
+from tondo.training.drafting.profile.measures import count_keys
 from tondo.training.drafting.profile.periods import format_duration_words
 from tondo.training.drafting.write.prepare_file import RAW_FOLDER
 
@@ -160,7 +160,7 @@ def _summarize(draft: Draft, options: InitOptions, rows: str) -> dict[str, str]:
     served = ""
     history = f"earlier {label.name} by {keys}, known {delay} (--label-delay)"
     if features.horizon:
-        count = count_groups(key_codes(draft.main, features.views[0].join.columns))
+        count = count_keys(draft.main, features.views[0].join.columns)
         series = f"{count:,} series by {keys} (--key)" if count > 1 else "one series"
         history, served = series, _describe_horizon(features.horizon.definition)
     return {
