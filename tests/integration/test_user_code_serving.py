@@ -291,12 +291,16 @@ def test_requests_beyond_the_queue_limit_get_their_default_at_once(server):
     server.serve(service="row")
 
     async def scenario():
-        texts = (f"hang {n}" for n in range(MAX_WAITERS + 50))
-        requests = [asyncio.create_task(server.read(text, timeout_s=200)) for text in texts]
+        bodies = (body(f"hang {n:03}") for n in range(MAX_WAITERS + 50))
+        requests = [
+            asyncio.create_task(server.post("/v1/features/svc", 200, json=b)) for b in bodies
+        ]
         for request in islice(asyncio.as_completed(requests, timeout=30), 40):
-            assert await request == [-1]
+            (row,) = (await request).json()["rows"]
+            assert (row["values"]["v__n"], row["states"]["v__n"]) == (-1, "error")
+            assert row["values"]["v__other"] == 4 * len("hang 000")
         assert server.counts("tondo_function_failures_total")["overload"] >= 30
-        server.replica.stop_functions()
+        server.replica.stop_functions()  # also the other one, for which some may still be waiting
         await asyncio.gather(*requests)
 
     asyncio.run(scenario())
