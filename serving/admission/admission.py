@@ -272,8 +272,9 @@ class Admission:
         set_caller(headers)
         if not BUSY_LOOP.is_stuck:
             return self.enter(path, headers, arrival_ns)
-        lane = self._lane(path)
-        await BUSY_LOOP.wait_until_unblocked(lane.tier, _HARMLESS_WAIT * lane.budget * 1_000)
+        lane, timeout = self._lane(path), headers.get(TIMEOUT)
+        budget = lane.budget if timeout is None else _parse_timeout(timeout)
+        await BUSY_LOOP.wait_until_unblocked(lane.tier, _HARMLESS_WAIT * budget * 1_000)
         try:
             return self.enter(path, headers, arrival_ns)
         except Overloaded:

@@ -22,7 +22,7 @@ class Replica(Door):
     def __init__(self, monkeypatch, cost_us, cpu_share=1.0):
         super().__init__()
         self.cost_us, self.busy, self.start = cost_us, busy.BusyLoop(), self.clock.now()
-        self.served, self.refusals = [], []
+        self.served, self.refusals, self.headers = [], [], {}
         monkeypatch.setattr(admission, "BUSY_LOOP", self.busy)
         for module in (admission, busy):
             monkeypatch.setattr(module, "perf_counter_ns", lambda: self.now() * 1_000)
@@ -33,7 +33,8 @@ class Replica(Door):
 
     async def request(self, model, arrival):
         try:
-            admitted = await self.admission.admit(f"/v1/models/{model}/predict", {}, arrival * 1000)
+            path = f"/v1/models/{model}/predict"
+            admitted = await self.admission.admit(path, self.headers, arrival * 1000)
         except Overloaded, DeadlinePassed:
             self.refusals.append(model)
             return
@@ -97,6 +98,13 @@ def test_a_client_with_many_threads_is_not_refused(monkeypatch):
 
     replica.run(keep_64_in_flight, 3)
     assert not replica.refusals
+
+
+def test_a_burst_that_allows_enough_time_is_not_refused(monkeypatch):
+    replica, burst = Replica(monkeypatch, 10_000), iter([200 * [("m3", 1)]])
+    replica.headers = {admission.TIMEOUT: b"60"}
+    replica.run(lambda: next(burst, ()), 3)
+    assert (len(replica.served), replica.refusals) == (200, [])
 
 
 def test_a_load_below_the_capacity_is_not_refused(monkeypatch):
