@@ -273,7 +273,8 @@ class Admission:
         if not BUSY_LOOP.is_stuck:
             return self.enter(path, headers, arrival_ns)
         lane, timeout = self._lane(path), headers.get(TIMEOUT)
-        budget = lane.budget if timeout is None else _parse_timeout(timeout)
+        # A shorter timeout does not count, or one impatient client could get others refused.
+        budget = max(lane.budget, 0 if timeout is None else _parse_timeout(timeout))
         await BUSY_LOOP.wait_until_unblocked(lane.tier, _HARMLESS_WAIT * budget * 1_000)
         try:
             return self.enter(path, headers, arrival_ns)

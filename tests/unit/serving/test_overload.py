@@ -34,7 +34,7 @@ class Replica(Door):
     async def request(self, model, arrival):
         try:
             path = f"/v1/models/{model}/predict"
-            admitted = await self.admission.admit(path, self.headers, arrival * 1000)
+            admitted = await self.admission.admit(path, self.headers.get(model, {}), arrival * 1000)
         except Overloaded, DeadlinePassed:
             self.refusals.append(model)
             return
@@ -102,9 +102,23 @@ def test_a_client_with_many_threads_is_not_refused(monkeypatch):
 
 def test_a_burst_that_allows_enough_time_is_not_refused(monkeypatch):
     replica, burst = Replica(monkeypatch, 10_000), iter([200 * [("m3", 1)]])
-    replica.headers = {admission.TIMEOUT: b"60"}
+    replica.headers = {"m3": {admission.TIMEOUT: b"60"}}
     replica.run(lambda: next(burst, ()), 3)
     assert (len(replica.served), replica.refusals) == (200, [])
+
+
+def test_a_short_timeout_does_not_get_other_requests_refused(monkeypatch):
+    replica, sent = Replica(monkeypatch, 2_000), 0
+    replica.headers = {"m3": {admission.TIMEOUT: b"0.2"}}
+
+    def keep_30_in_flight():
+        nonlocal sent
+        while sent - len(replica.served) - len(replica.refusals) < 30:
+            sent += 1
+            yield "m3" if sent % 2 else "other", replica.now()
+
+    replica.run(keep_30_in_flight, 2)
+    assert not replica.refusals
 
 
 def test_a_load_below_the_capacity_is_not_refused(monkeypatch):
