@@ -25,7 +25,7 @@ SECOND = Version(VIEW, 2, 2_000, 1, 8)
 NEVER = (Head(0, None, 1_000),)
 
 PRELUDE = f"""
-import resource, signal, sys
+import resource, signal, sys, time
 from pathlib import Path
 from tondo.features.errors import Unavailable
 from tondo.features.online.lmdb import LmdbStore
@@ -40,6 +40,13 @@ for n in range(1, int(sys.argv[2])):
     cells = [(b"key %d" % i, b"%d" % n) for i in range(20)]
     store.write_head(FIRST, 0, cells, Head(n, n, n))
     print(n, flush=True)
+"""
+
+WRITES_HEADS_IN_PAIRS = """
+for n in range(1, 10**9):
+    store.write_head(FIRST, 0, [(b"a", b"%d" % n)], Head(n, n, n))
+    if n % 2 == 0:
+        time.sleep(0.0002)
 """
 
 WRITES_A_TAIL = """
@@ -156,6 +163,27 @@ def test_cells_and_position_are_of_one_moment(root: Path) -> None:
             if n not in moments:
                 said(writer, n)  # a full pipe would stop the writer
             moments.add(n)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="pins processes to a core")
+def test_an_interrupted_read_is_of_one_moment(root: Path) -> None:
+    """On a shared core, the writer wakes while the reader is beginning its transaction.
+
+    After an even number of commits, that transaction has the new data and the old id.
+    """
+    store, cores, n = LmdbStore(root), os.sched_getaffinity(0), 0
+    os.sched_setaffinity(0, {min(cores)})
+    try:
+        with process(WRITES_HEADS_IN_PAIRS, root) as writer:
+            while n < 6_000:
+                found = one(store)
+                if (cell := found.heads[0]) is None:
+                    assert writer.poll() is None
+                else:
+                    n = int(cell)
+                    assert found.positions == (Head(n, n, n),)
+    finally:
+        os.sched_setaffinity(0, cores)
 
 
 def test_a_new_head_is_seen_at_once(root: Path) -> None:

@@ -39,11 +39,12 @@ ReadSnapshot = tuple[Version, KeyLookup, Sequence[KeyLookup | None], tuple[Head,
 class HeadFile:
     """The open LMDB file that stores one partition's head.
 
-    ``known`` caches the most recently read transaction id and head position.
+    ``known`` caches the most recently read position, as stored and decoded. The transaction's id
+    cannot be the key: a reader that is interrupted while it begins gets newer data than its id.
     """
 
     begin: Callable[[], Any]
-    known: tuple[int, Head] = (-1, Head())
+    known: tuple[bytes, Head] = (b"", Head())
 
 
 @dataclass(slots=True)
@@ -75,12 +76,13 @@ class VersionFiles:
                 head_getters.append(None)
                 positions.append(self.never)
                 continue
-            txn = head.begin()
-            txn_id, position = head.known
-            if txn_id != txn.id():  # decoding costs more than everything else here
-                position = read_position(txn)
-                head.known = txn.id(), position
-            head_getters.append(txn.get)
+            get_head_cell = head.begin().get
+            raw = get_head_cell(_POSITION_KEY)
+            known_raw, position = head.known
+            if raw != known_raw:  # decoding costs more than everything else here
+                position = _decode_position(raw)
+                head.known = raw, position
+            head_getters.append(get_head_cell)
             positions.append(position)
         cached_positions = self.positions
         if not cached_positions or any(map(operator.is_not, positions, cached_positions)):
@@ -151,9 +153,8 @@ def to_lmdb_row(cell: Cell) -> tuple[bytes, bytes]:
     return to_lmdb_key(key), seal_cell(key, data)
 
 
-def read_position(txn: Any) -> Head:
-    """Reads a head's position. Raises DamagedData if it is missing or corrupt."""
-    raw = txn.get(_POSITION_KEY)
+def _decode_position(raw: bytes | None) -> Head:
+    """Decodes a head's position. Raises DamagedData if it is missing or corrupt."""
     if raw is None or crc32(raw, crc32(_POSITION_KEY)) != CRC32_RESIDUE:
         raise damaged_data_error("a head's log position")
     return unpack_head(raw[:-4])
@@ -164,7 +165,7 @@ def write_to_head(environment: Any, rows: list[tuple[bytes, bytes]], head: Head)
     environment.reader_check()
     packed_position = pack_head(head)
     with environment.begin(write=True) as txn:
-        if txn.stat()["entries"] and head.offset < read_position(txn).offset:
+        if txn.stat()["entries"] and head.offset < _decode_position(txn.get(_POSITION_KEY)).offset:
             return
         txn.cursor().putmulti(rows)
         txn.put(_POSITION_KEY, seal_cell(_POSITION_KEY, packed_position))
