@@ -9,7 +9,7 @@ from typing import cast
 from tondo.app.catalog.resources import DEFINITIONS, Resource, resource_from_definition
 from tondo.app.errors import Conflict
 from tondo.features.definitions.derivations import map_inputs
-from tondo.features.definitions.library import Library
+from tondo.features.definitions.library import Library, dependencies
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import (
     Definition,
@@ -124,21 +124,24 @@ def refresh_nested_definitions(
     for resource in sort_definitions([*changed, *other_resources]):
         definition = resource.definition
         assert definition is not None
-        updated_definition = definitions_by_address[resource.address] = _refresh_nested(
-            definition, definitions_by_address
-        )
-        if resource.address in addresses or updated_definition != definition:
-            resources.append(
-                replace(resource, spec=resource_from_definition(updated_definition).spec)
-            )
+        if resource.address in addresses or any(
+            definitions_by_address.get(_address(part)) != part for part in dependencies(definition)
+        ):
+            definition = _refresh_nested(definition, definitions_by_address)
+            resources.append(replace(resource, spec=resource_from_definition(definition).spec))
+        definitions_by_address[resource.address] = definition
     return resources
+
+
+def _address(definition: Definition) -> str:
+    return f"{type(definition).__name__}/{definition.name}"
 
 
 def _refresh_nested(
     definition: Definition, definitions_by_address: Mapping[str, Definition]
 ) -> Definition:
     def refresh[Part: (Entity, Source, FeatureView, RequestView)](part: Part) -> Part:
-        address = f"{type(part).__name__}/{part.name}"
+        address = _address(part)
         latest_definition = definitions_by_address.get(address)
         if not isinstance(latest_definition, kind_of(part)):
             message = f"{definition.name} depends on {address}, which no longer exists"

@@ -51,7 +51,7 @@ _PLATFORM_METADATA = frozenset(
 class _ParsedOnce:
     """A slot for the parsed definition. Unlike a field, it is not compared, copied or stored."""
 
-    __slots__ = ("_parsed",)
+    __slots__ = ("__weakref__", "_parsed")
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 import threading
+import weakref
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, nullcontext
 from dataclasses import dataclass, replace
@@ -52,6 +53,9 @@ _UPSERT_SQL = f"""INSERT INTO resources ({_COLUMNS}) VALUES ($1, $2, $3, $4, $5,
     ON CONFLICT (kind, name) DO UPDATE SET generation = excluded.generation,
     version = excluded.version, created = excluded.created, updated = excluded.updated,
     resource = excluded.resource, status = excluded.status"""
+
+_resources_by_blob = weakref.WeakValueDictionary[bytes, Resource]()
+"""The resources that this process holds, so that a list decodes only those that have changed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -486,7 +490,8 @@ def _summarize_resource(resource: Resource) -> dict[str, Any]:
 
 def _decode_row(row: Any) -> StoredResource:
     try:
-        resource = deserialize_resource(orjson.loads(row[6]))
+        if (resource := _resources_by_blob.get(blob := bytes(row[6]))) is None:
+            resource = _resources_by_blob[blob] = deserialize_resource(orjson.loads(blob))
         status = deserialize_status(orjson.loads(row[7]))
     except (ValueError, KeyError, TypeError) as error:
         raise DamagedData(f"the catalog row for {row[0]}/{row[1]} cannot be read") from error

@@ -58,17 +58,16 @@ def fingerprint_of(definition: Any) -> str:
 
 def strip_metadata(data: Any) -> Any:
     """Returns serialized data without descriptive fields, such as the owner and tags."""
-    if isinstance(data, Mapping) and data.get("is") == "lit":
+    if isinstance(data, list):
+        return [*map(strip_metadata, data)]
+    if not isinstance(data, Mapping):
+        return data
+    if data.get("is") == "lit":
         return {k: v for k, v in data.items() if k != "unit"}  # the engines read only the number
-    if isinstance(data, Mapping) and data.get("is") == "python_function":
+    if data.get("is") == "python_function":
         return {k: v for k, v in data.items() if k != "examples"}
-    if isinstance(data, Mapping):
-        return {
-            k: strip_metadata(v)
-            for k, v in data.items()
-            if not ("is" in data and k in METADATA_FIELDS)
-        }
-    return [strip_metadata(item) for item in data] if isinstance(data, list) else data
+    ignored_fields = METADATA_FIELDS if "is" in data else ()
+    return {k: strip_metadata(v) for k, v in data.items() if k not in ignored_fields}
 
 
 def derivation_digest(source: Source) -> str:

@@ -40,6 +40,11 @@ _OPTIONAL_FIELDS = frozenset(
 )
 """Fields that are only stored if set, so that older definitions keep their stored form."""
 _BASIC_AGGREGATION_FIELDS = ("kind", "of", "k", "window", "condition", "group", "quantiles")
+_AGGREGATION_DEFAULTS = {
+    each.name: each.default
+    for each in fields(Aggregation)
+    if each.name not in _BASIC_AGGREGATION_FIELDS
+}
 EXTENDED_AGGREGATION = "extended_aggregation"
 """The stored name of an aggregation with other fields, which earlier releases would ignore."""
 EVENT_COLUMN = "event_column"
@@ -138,12 +143,8 @@ def to_data(obj: Any) -> Any:
 
 def _aggregation_options(aggregation: Aggregation) -> list[str]:
     """Returns the fields beyond the basic ones that are set."""
-    return [
-        field.name
-        for field in fields(aggregation)
-        if field.name not in _BASIC_AGGREGATION_FIELDS
-        and getattr(aggregation, field.name) is not field.default
-    ]
+    defaults = _AGGREGATION_DEFAULTS.items()
+    return [name for name, default in defaults if getattr(aggregation, name) is not default]
 
 
 def to_canonical_json(data: Any) -> bytes:
@@ -154,11 +155,13 @@ def to_canonical_json(data: Any) -> bytes:
 def _encode_field(field: str, value: Any) -> Any:
     if field in ("value", "default"):
         return _encode_scalar(value)
+    if type(value) in _PLAIN_TYPES:  # most are, and the test for a Mapping is slow
+        return value
+    if isinstance(value, (tuple, list)):
+        return [_encode_field("", entry) for entry in value]
     if isinstance(value, Mapping):
         convert = _encode_scalar if field in SCALAR_MAP_FIELDS else to_data
         return [[name, convert(entry)] for name, entry in value.items()]
-    if isinstance(value, (tuple, list)):
-        return [_encode_field("", entry) for entry in value]
     return to_data(value)
 
 

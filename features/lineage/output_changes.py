@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from tondo.features.definitions.comparison import semantic_data
@@ -61,12 +61,32 @@ def minimal_plan(plan: ServicePlan, columns: Collection[str]) -> ServicePlan:
     )
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class _ViewPart:
+    """Some features of a view, which equal those that have the same meaning."""
+
+    view: FeatureView
+    features: Collection[str]
+
+    def __eq__(self, other: object) -> bool:
+        # Narrowing a view checks it again, and most views of a changed service are the same.
+        return isinstance(other, _ViewPart) and (
+            (self.view is other.view and self.features == other.features)
+            or self._meaning() == other._meaning()
+        )
+
+    def __hash__(self) -> int:
+        return hash(self._meaning())
+
+    def _meaning(self) -> str:
+        return view_meaning(with_features(self.view, self.features))
+
+
 def _computation(plan: ServicePlan, column: str) -> Any:
     """Returns comparable data about everything that an output's value depends on."""
     subplan = minimal_plan(plan, [column])
     views = {
-        each.role: (view_meaning(with_features(each.view, each.features)), each.key_columns)
-        for each in subplan.views
+        each.role: (_ViewPart(each.view, each.features), each.key_columns) for each in subplan.views
     }
     named_expressions = [
         *((f"{r.view.name}:{name}", expr) for r in subplan.requests for name, expr in r.derived),

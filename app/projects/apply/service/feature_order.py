@@ -19,9 +19,11 @@ from tondo.features.online.view_ids import view_id
 
 def check_applied_order(platform: Platform, views: Sequence[FeatureView]) -> None:
     """Raises Conflict if applying these views would cause stored features to be misread."""
-    history = platform.all_view_versions() if views else []
+    history: dict[str, list[FeatureView]] = {}
+    for version in platform.all_view_versions() if views else ():
+        history.setdefault(version.name, []).append(version)
     for view in views:
-        old_view = _find_other_order(platform, view, history)
+        old_view = _find_other_order(platform, view, history.get(view.name, ()))
         if old_view is not None and (commands := _upgrade_commands(platform, old_view)):
             raise Conflict(
                 f"cannot reorder the features of view {view.name} yet: an earlier release of "

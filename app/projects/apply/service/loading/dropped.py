@@ -9,7 +9,6 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-from tondo.app.catalog.resources import DEFINITIONS, Resource
 from tondo.app.projects.apply.service.loading.unapplied import (
     MODEL_FAMILY_KIND,
     MOVE_MODEL_HINT,
@@ -64,12 +63,10 @@ def unapplied_candidates(
 
 
 def override_warnings(
-    creations: Sequence[Creation], resources: Sequence[Resource]
+    creations: Sequence[Creation], definitions: Sequence[Definition]
 ) -> Iterator[Finding]:
-    """Yields a warning for each definition overridden by another with the same name."""
-    applied_specs = {
-        r.address: strip_metadata(r.spec["definition"]) for r in resources if r.kind in DEFINITIONS
-    }
+    """Yields a warning for each creation overridden by one of the applied ``definitions``."""
+    applied_by_address = {f"{type(each).__name__}/{each.name}": each for each in definitions}
     copied_ids = {id(creation.original) for creation in creations}
     effective_creations: dict[str, Creation] = {}
     overridden_creations: dict[str, Creation] = {}
@@ -78,9 +75,9 @@ def override_warnings(
         if _is_model(definition):
             continue
         address = f"{type(definition).__name__}/{definition.name}"
-        if address not in applied_specs:
+        if (applied := applied_by_address.get(address)) is None:
             continue
-        if strip_metadata(to_data(definition)) == applied_specs[address]:
+        if applied is definition or _without_metadata(applied) == _without_metadata(definition):
             effective_creations.setdefault(address, creation)
         elif not creation.is_internal and id(definition) not in copied_ids:
             overridden_creations.setdefault(address, creation)
@@ -95,6 +92,10 @@ def override_warnings(
             subject=address,
             severity="error",
         )
+
+
+def _without_metadata(definition: Definition) -> Any:
+    return strip_metadata(to_data(definition))
 
 
 def _describe_location(effective_creation: Creation | None, overridden_creation: Creation) -> str:

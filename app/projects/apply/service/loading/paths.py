@@ -39,6 +39,7 @@ from tondo.features.definitions.creations import Creation
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.mistakes.lost_units import lost_unit_warnings
 from tondo.features.definitions.mistakes.units import bare_number_warnings
+from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import Definition, FeatureView
 from tondo.features.durations import Duration
@@ -208,9 +209,11 @@ def _load_directory(directory: Path, previous_views: Sequence[FeatureView]) -> L
     resources = [resource for file in files for resource in _read_yaml(file)]
     modules: dict[Path, ModuleType] = {}
     creations: list[Creation] = []
+    definitions: Sequence[Definition] = ()
     if main_file := _find_file(directory, DEFINITIONS_FILE):
         modules[main_file] = run_file(main_file, creations)
-        resources += _definition_resources(main_file, modules[main_file], previous_views)
+        definitions = _build_library(main_file, modules[main_file], previous_views).definitions()
+        resources += [resource_from_definition(each, str(main_file)) for each in definitions]
     checkout = cache(read_checkout)
     for file in model_files(directory):
         # Each model runs the modules that it imports again, which creates nothing new.
@@ -238,7 +241,7 @@ def _load_directory(directory: Path, previous_views: Sequence[FeatureView]) -> L
         if file.parent == directory:
             candidates += _nested_definitions(file, module)
         candidates += _other_models(file, module)
-    warnings = _code_warnings(modules, creations, resources)
+    warnings = _code_warnings(modules, creations, definitions)
     models = tuple(_extract_model(modules[file], file) for file in model_files(directory))
     return LoadedPath(
         name,
@@ -257,7 +260,8 @@ def _load_python(file: Path, previous_views: Sequence[FeatureView]) -> LoadedPat
         creations = [each for each in creations if dropped.is_in_project(each, file.parent)]
     else:
         creations = [each for each in creations if each.file == file]
-    resources = _definition_resources(file, module, previous_views)
+    definitions = _build_library(file, module, previous_views).definitions()
+    resources = [resource_from_definition(each, str(file)) for each in definitions]
     models: tuple[CanvasModel, ...] = ()
     if len(file.parents) > 2 and file in model_files(file.parents[2]):
         resources.append(_family_resource(file, module, read_checkout))
@@ -268,16 +272,18 @@ def _load_python(file: Path, previous_views: Sequence[FeatureView]) -> LoadedPat
         *_nested_definitions(file, module),
         *_other_models(file, module),
     ]
-    warnings = _code_warnings({file: module}, creations, resources)
+    warnings = _code_warnings({file: module}, creations, definitions)
     loaded_path = _load_file(file, resources)
     return replace(loaded_path, others=_deduplicate(candidates), warnings=warnings, models=models)
 
 
 def _code_warnings(
-    modules: Mapping[Path, ModuleType], creations: Sequence[Creation], resources: Sequence[Resource]
+    modules: Mapping[Path, ModuleType],
+    creations: Sequence[Creation],
+    definitions: Sequence[Definition],
 ) -> tuple[Finding, ...]:
     """Returns warnings about overwritten definitions, ineffective code and missing units."""
-    warnings = list(dropped.override_warnings(creations, resources))
+    warnings = list(dropped.override_warnings(creations, definitions))
     for file, module in modules.items():
         warnings += [
             *unapplied.ineffective_code_warnings(file),
@@ -287,11 +293,12 @@ def _code_warnings(
         warnings += lost_unit_warnings(file, unapplied.syntax_tree(file), vars(module))
     files = {*modules, *(creation.file for creation in creations)}
     warnings += stale_module_warnings(set().union(*map(unapplied.imported_packages, files)))
-    specs = [resource.spec for resource in resources]
     for definition in (each.definition for each in creations):
-        if (lines := [*bare_number_warnings(definition)]) and resource_from_definition(
-            definition
-        ).spec in specs:
+        if (lines := [*bare_number_warnings(definition)]) and any(
+            to_data(each) == to_data(definition)
+            for each in definitions
+            if each.name == definition.name
+        ):
             warnings += [line for line in lines if line not in warnings]
     return tuple(warnings)
 
@@ -374,13 +381,6 @@ def _read_yaml(file: Path) -> list[Resource]:
     return [*map(with_step_code, read_yaml(text, str(file)))]
 
 
-def _definition_resources(
-    file: Path, module: ModuleType, previous_views: Sequence[FeatureView]
-) -> list[Resource]:
-    library = _build_library(file, module, previous_views)
-    return [resource_from_definition(definition, str(file)) for definition in library.definitions()]
-
-
 def _build_library(
     file: Path, module: ModuleType, previous_views: Sequence[FeatureView]
 ) -> Library:
@@ -418,12 +418,12 @@ def check_against_tables(
 
 def _module_definitions(module: ModuleType) -> list[Any]:
     """Collects definitions from a module's globals, including flat lists, tuples and dicts."""
-    definitions: list[Any] = []
+    definitions: dict[int, Any] = {}
     for value in vars(module).values():
         items = value.values() if isinstance(value, dict) else value
         items = items if isinstance(value, dict | list | tuple) else (value,)
-        definitions += [each for each in items if isinstance(each, Definition)]
-    return [*dict.fromkeys(definitions)]
+        definitions |= {id(each): each for each in items if isinstance(each, Definition)}
+    return [*definitions.values()]
 
 
 def _family_resource(
