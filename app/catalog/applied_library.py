@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import Any
+
+import orjson
 
 from tondo.app.catalog.definitions import extract_definitions, extract_views
 from tondo.app.catalog.resources import DEFINITIONS, Resource
@@ -28,6 +31,7 @@ class _Applied:
         self.resources = {(DEFINITIONS[each.kind], each.name): each for each in resources}
         self.replaced: Iterable[Resource] = catalog.replaced("FeatureView")
         self._typed: tuple[Schemas, _Definitions] = {}, {}
+        self._mentions: dict[str, list[Resource]] = {}
 
     @cached_property
     def definitions(self) -> _Definitions:
@@ -54,6 +58,21 @@ class _Applied:
         stored = (each.spec["definition"] for each in self.resources.values())
         is_complete = all(name in sources for data in stored for name in _source_names(data))
         return [*sources.values()] if is_complete else None
+
+    @cached_property
+    def _texts(self) -> list[tuple[Resource, bytes]]:
+        resources = (*self.resources.values(), *self.replaced)
+        return [(each, orjson.dumps(each.spec["definition"])) for each in resources]
+
+    def mentioning(self, name: str) -> list[Resource]:
+        """Returns the definitions and earlier views whose JSON has a name, without parsing any."""
+        if (found := self._mentions.get(name)) is None:
+            word = orjson.dumps(name)[1:-1]
+            pattern = re.compile(rb"%s(?!\w)" % re.escape(word))
+            found = [each for each, text in self._texts if word in text and pattern.search(text)]
+            if found:  # so that unknown names cannot fill the memory
+                self._mentions[name] = found
+        return found
 
     def with_schemas(self, schemas: Schemas) -> _Definitions:
         if not schemas:
@@ -89,6 +108,27 @@ class AppliedLibrary(Library):
             return super().sources()
         schemas = self._schemas_of(sources)
         return [with_schema(each, schemas) for each in sources] if schemas else [*sources]
+
+    def mentioning(self, name: str) -> list[Definition]:
+        """Returns at least the definitions that contain, or refer to, one with this name."""
+        keys = ((DEFINITIONS[each.kind], each.name) for each in self._applied.mentioning(name))
+        return self._with_resources(dict.fromkeys(keys))
+
+    def views_mentioning(self, name: str) -> set[str]:
+        """Returns at least the views that have this name or, in any version, read what has it."""
+        return {each.name for each in self._applied.mentioning(name) if each.kind == "FeatureView"}
+
+    def narrowed(self, name: str, views: Collection[str]) -> Library:
+        """Returns all sources, what mentions a name, and all versions of these views."""
+        library = Library()
+        library.add(*self.sources(), *self.mentioning(name))
+        library.add(*self._with_resources((FeatureView, n) for n in sorted(views)))
+        library.remember(*extract_views(r for r in self._applied.replaced if r.name in views))
+        return library
+
+    def _with_resources(self, keys: Iterable[tuple[type, str]]) -> list[Definition]:
+        found = (self._find(n, kind) for kind, n in keys if (kind, n) in self._applied.resources)
+        return [each for each in found if each is not None]
 
     def _find(self, name: str, *kinds: type) -> Definition | None:
         for key in () if "_definitions" in vars(self) else ((kind, name) for kind in kinds):

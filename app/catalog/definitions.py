@@ -93,18 +93,16 @@ def referenced_view_names(view: RequestView) -> set[str]:
     return {ref.partition(":")[0].partition("@")[0] for ref in refs}
 
 
-def services_reading(definitions: Sequence[object], view: str) -> list[FeatureService]:
+def services_reading(library: Library, view: str) -> list[FeatureService]:
     """Returns the services that have a view, or read it through their request views."""
-    references = {
-        each.name: referenced_view_names(each)
-        for each in definitions
-        if isinstance(each, RequestView)
-    }
-    names = {view}
-    while readers := {name for name, read in references.items() if read & names} - names:
-        names |= readers
-    services = (each for each in definitions if isinstance(each, FeatureService))
-    return [each for each in services if names & service_view_names(each)]
+    names, services = [view], dict[str, FeatureService]()
+    for name in names:
+        for each in library.mentioning(name):
+            if isinstance(each, FeatureService) and name in service_view_names(each):
+                services[each.name] = each
+            elif isinstance(each, RequestView) and name in referenced_view_names(each):
+                names += {each.name}.difference(names)
+    return [*services.values()]
 
 
 def refresh_nested_definitions(

@@ -34,7 +34,10 @@ def superseded_views(
 ) -> Iterator[FeatureView]:
     """Yields the views of these versions that differ from the library's, with their schemas."""
     seen = {view.fingerprint for view in library.views()}
-    seen |= {view.fingerprint for view in library.earlier_views() if not view.source.joins}
+    if versions := [
+        each for each in versions if not seen.issuperset(each.lineage.features.values())
+    ]:
+        seen |= {view.fingerprint for view in library.earlier_views() if not view.source.joins}
     for version in versions:
         if not seen.issuperset(version.lineage.features.values()):
             with suppress(NotFound, FileNotFoundError):  # a pruned version reads nothing

@@ -345,6 +345,16 @@ class Catalog:
             deserialize_resource(data[_PREVIOUS_KEY]) for data in events if _PREVIOUS_KEY in data
         )
 
+    def names_by_fingerprint(self, kind: str) -> Mapping[str, str]:
+        """Maps the fingerprint of every generation of a kind's resources to the resource's name."""
+        return self.reuse([kind], Catalog._read_fingerprints, kind)
+
+    def _read_fingerprints(self, kind: str) -> Mapping[str, str]:
+        query = "SELECT name, data FROM events WHERE kind = $1 AND action IN ('create', 'update')"
+        with self._lock():
+            events = self._db.execute(query, (kind,)).fetchall()
+        return {orjson.loads(data).get("fingerprint", ""): name for name, data in events}
+
     def _put(self, put: Put, actor: str, audit_data: dict[str, str]) -> StoredResource:
         resource, now = put.resource, self._clock.now()
         existing_resource = self.find(resource.kind, resource.name)

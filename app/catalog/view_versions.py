@@ -23,7 +23,7 @@ from tondo.features.definitions.decoding import from_data
 from tondo.features.definitions.grid import Grid
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
-from tondo.features.definitions.views import FeatureService, FeatureView, RequestView
+from tondo.features.definitions.views import FeatureView, RequestView
 from tondo.training.gallery import Gallery, ModelVersion, having
 from tondo.training.gallery.search import Condition, Search
 
@@ -35,12 +35,14 @@ ViewConsumers = Mapping[str, Sequence[str]]
 class ActiveDefinitions:
     """The current feature definitions and the resources that consume each view version.
 
-    ``kept`` has the versions in use that read an earlier definition of their source.
+    ``kept`` has the view versions in use that read an earlier definition of their source, and
+    ``models`` the model versions in use.
     """
 
     library: Library
     readers: ViewConsumers = field(default_factory=dict)
     kept: Sequence[FeatureView] = ()
+    models: Sequence[ModelVersion] = ()
 
     def retained_views(self) -> list[FeatureView]:
         """Returns the earlier view versions that are still in use."""
@@ -55,15 +57,20 @@ class ActiveDefinitions:
         return [view for view in views if view.source.name == source.name]
 
 
-def view_version_consumers(catalog: Catalog, gallery: Gallery) -> ViewConsumers:
-    """Maps each view version to its consumers. Returns {} if no view was ever replaced."""
+def view_version_consumers(
+    catalog: Catalog, models: Iterable[tuple[str, ModelVersion]]
+) -> ViewConsumers:
+    """Maps each view version to its consumers. Returns {} if no view was ever replaced.
+
+    ``models`` is the result of ``versions_in_use``.
+    """
     if not catalog.replaced("FeatureView"):
         return {}
     consumers: dict[str, set[str]] = {}
     for resource in catalog.resources("FeatureService", "RequestView"):
         for fingerprint in _pinned_fingerprints(resource):
             consumers.setdefault(fingerprint, set()).add(resource.address)
-    for address, version in versions_in_use(catalog, gallery):
+    for address, version in models:
         for fingerprint in version.lineage.features.values():
             consumers.setdefault(fingerprint, set()).add(address)
     return {fingerprint: sorted(consumers[fingerprint]) for fingerprint in sorted(consumers)}
@@ -132,11 +139,10 @@ def _active_model_versions(
 
 def _pinned_fingerprints(resource: Resource) -> Iterator[str]:
     """Yields the view fingerprints that a definition pins with ``view@fingerprint:feature``."""
-    definition = resource.definition
     names: Iterable[str] = ()
-    if isinstance(definition, FeatureService):
-        names = (member for member in definition.views if isinstance(member, str))
-    elif isinstance(definition, RequestView):
+    if resource.kind == "FeatureService":  # parsing it would parse all of its views
+        names = (each for each in resource.spec["definition"]["views"] if isinstance(each, str))
+    elif isinstance(definition := resource.definition, RequestView):
         input_names = (name for feature in definition.features.values() for name in feature.names())
         names = (name[1:] for name in input_names if name.startswith("@"))
     for name in names:

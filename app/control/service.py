@@ -41,7 +41,7 @@ from tondo.app.catalog.run_status import save_run
 from tondo.app.catalog.specs import DRIFT
 from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.version_checks import FORCED
-from tondo.app.catalog.view_versions import view_version_consumers
+from tondo.app.catalog.view_versions import versions_in_use, view_version_consumers
 from tondo.app.control.concurrent_changes import plan_against_catalog, reject_stale_plan
 from tondo.app.control.plan import Plan
 from tondo.app.control.rollbacks import read_undo_options, write_rollback
@@ -126,7 +126,9 @@ class ControlService:
         return {
             "resources": [serialize_resource(s.resource) for s in self.catalog.list(*DEFINITIONS)],
             "replaced": [serialize_resource(each) for each in self.catalog.replaced("FeatureView")],
-            "readers": view_version_consumers(self.catalog, self.gallery),
+            "readers": view_version_consumers(
+                self.catalog, versions_in_use(self.catalog, self.gallery)
+            ),
         }
 
     def delete(self, kind: str, name: str, actor: str = "") -> ResourceDocument:

@@ -167,6 +167,10 @@ class Library:
         }
         return [view for version, view in previous_views.items() if version not in current_versions]
 
+    def mentioning(self, name: str) -> list[Definition]:
+        """Returns at least the definitions that contain, or refer to, one with this name."""
+        return self.definitions()
+
     def _find(self, name: str, *kinds: type) -> Definition | None:
         candidates = (self._definitions.get((kind, name)) for kind in kinds)
         return next((each for each in candidates if each is not None), None)
@@ -325,7 +329,9 @@ def _rebind_source(view: FeatureView, source: Definition | None) -> FeatureView 
     try:
         if view.source.schema is None and source.schema is not None:
             view = replace(view, source=view.source.with_schema(source.schema))
-        rebound_view = replace(view, source=replace(source, joins=view.source.joins))
+        if (source := replace(source, joins=view.source.joins)) == view.source:
+            return view
+        rebound_view = replace(view, source=source)
     except DefinitionError:
         return None
     return rebound_view if rebound_view.fingerprint == view.fingerprint else None

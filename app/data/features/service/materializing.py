@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager
 
 from tondo.app.catalog.definitions import services_reading
 from tondo.app.catalog.namespaces import VIEW
-from tondo.app.catalog.view_versions import ActiveDefinitions, grids_in_use
+from tondo.app.catalog.view_versions import grids_in_use
 from tondo.app.data.features.results.online import MaterializeResult
 from tondo.app.data.features.service.foreign_versions import check_can_replace
 from tondo.app.data.features.service.indexes import refresh_indexes
@@ -60,8 +60,8 @@ def materialize_with_older_versions(
     unknown view or fingerprint, and BadInput for an unused definition. ``force`` allows emptying a
     view in use. It and ``full`` take over the online store of another installation.
     """
-    ref, definitions = platform.resolve_name(VIEW, ref), platform.active_definitions()
-    views = [locate_views(platform.lake(), [each])[0] for each in _resolve_views(definitions, ref)]
+    ref = platform.resolve_name(VIEW, ref)
+    views = [locate_views(platform.lake(), [each])[0] for each in _resolve_views(platform, ref)]
     main_view = views[0]
     if not platform.home.is_former:  # a former home gets a more specific error
         claim_online_stores(platform, force=force or full)
@@ -72,7 +72,7 @@ def materialize_with_older_versions(
             platform.lake(), source, 0 if platform.cluster() is None else _TOPIC_TIMEOUT_S
         )
     cutoff = platform.clock.now() if until is None else until
-    is_used = bool(services_reading(definitions.library.definitions(), main_view.name))
+    is_used = bool(services_reading(platform.library(), main_view.name))
     warnings: list[Finding] = []
 
     def approve(outcome: MaterializeOutcome) -> None:
@@ -223,16 +223,13 @@ def _materialize_definitions(
     return results
 
 
-def _resolve_views(definitions: ActiveDefinitions, ref: str) -> list[FeatureView]:
+def _resolve_views(platform: Platform, ref: str) -> list[FeatureView]:
     name, _, fingerprint = ref.partition("@")
-    library, older_views = (
-        definitions.library,
-        [v for v in definitions.retained_views() if v.name == name],
-    )
+    library, definitions = platform.library(), platform.active_definitions(around=name)
+    current_views = [view for view in definitions.library.views() if view.name == name]
+    older_views = [view for view in definitions.retained_views() if view.name == name]
     if not fingerprint:
-        was_deleted = older_views and all(view.name != name for view in library.views())
-        return older_views if was_deleted else [library.view(name), *older_views]
-    current_views = [view for view in library.views() if view.name == name]
+        return [*current_views, *older_views] or [library.view(name)]
     if views := [
         view for view in (*current_views, *older_views) if view.fingerprint == fingerprint
     ]:

@@ -22,7 +22,7 @@ def stale_data_warnings(
     The check is skipped if all of the view's services use ``clock="replay"``, because their
     requests specify a timestamp.
     """
-    clocks = {each.clock for each in services_reading(library.definitions(), view.name)}
+    clocks = {each.clock for each in services_reading(library, view.name)}
     if clocks == {"replay"}:
         return []
     names, newest_at = events.outdated_features(view, version, now)

@@ -125,7 +125,7 @@ def ingest_stream(
         "findings": [],
     }
     result = with_findings(result, [*report.remarks, *(conflict_warnings if report.rows else ())])
-    if any(map(event_functions, platform.active_definitions().views_for_source(source))):
+    if any(map(event_functions, platform.active_definitions(source.name).views_for_source(source))):
         result = with_findings(result, _wait_for_functions(platform, source))
     if report.erased:
         result["erased"] = report.erased

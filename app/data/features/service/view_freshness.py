@@ -13,7 +13,7 @@ import numpy as np
 import pyarrow.parquet as pq
 
 from tondo.app.catalog.kept_views import frozen_reason, superseded_views
-from tondo.app.catalog.view_versions import version_grid, versions_in_use
+from tondo.app.catalog.view_versions import version_grid
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.freshness_file import edit_freshness
@@ -56,24 +56,24 @@ def publish_freshness(
     platform: Platform,
     is_wanted: Callable[[FeatureView], bool],
     *,
+    around: str | None = None,
     running_since: int = FOREVER,
 ) -> None:
     """Measures the wanted views. One whose store or table is out of reach keeps its last record.
 
+    ``around`` is the name of the wanted view, or of a source that all of them read.
     The streams have had workers ``running_since`` then. Without any, no stream can be behind.
     """
     if not platform.has_online_store:
         return
-    definitions, lake = platform.active_definitions(), with_manifest_cache(platform.lake())
+    definitions, lake = platform.active_definitions(around), with_manifest_cache(platform.lake())
     library, readers = definitions.library, defaultdict[str, list[ModelVersion]](list)
-    with platform.catalog() as catalog, platform.gallery() as gallery:
-        versions = [version for _, version in versions_in_use(catalog, gallery)]
-    for version in versions:
+    for version in definitions.models:
         for fingerprint in version.lineage.features.values():
             readers[fingerprint].append(version)
     applied = {view_id(view): view for view in library.views() if not view.source.is_open}
     retained = {view_id(view): view for view in definitions.retained_views()}
-    trained = superseded_views(library, versions, platform.artifacts().path)
+    trained = superseded_views(library, definitions.models, platform.artifacts().path)
     records, copies = {}, dict[str, ViewFreshness]()
     for name, view in ({view_id(view): view for view in trained} | retained | applied).items():
         is_frozen = name not in applied and (name not in retained or frozen_reason(view, library))
@@ -99,7 +99,7 @@ def publish_freshness(
 
 def publish_view(platform: Platform, view: FeatureView) -> None:
     """Measures a view and its grid copies, after one of them was loaded."""
-    publish_freshness(platform, lambda each: view_id(each) == view_id(view))
+    publish_freshness(platform, lambda each: view_id(each) == view_id(view), around=view.name)
 
 
 def publish_load(platform: Platform, source: Source, *, bypassed_stream: bool = False) -> None:
@@ -109,9 +109,10 @@ def publish_load(platform: Platform, source: Source, *, bypassed_stream: bool = 
         lambda view: (
             view.source.at is None and source.name in (s.name for s in input_sources(view))
         ),
+        around=source.name,
     )
     if bypassed_stream and platform.has_online_store:
-        names = {*map(view_id, platform.active_definitions().views_for_source(source))}
+        names = {*map(view_id, platform.active_definitions(source.name).views_for_source(source))}
         with edit_freshness(platform.home) as views:
             for name in (n for n in names & views.keys() if views[n].cause == "stream"):
                 views[name] = replace(views[name], behind_since=platform.clock.now(), cause="rows")

@@ -113,7 +113,10 @@ def open_local_processors(
     snapshot is saved for them to resume from, because the log may delete consumed events. Python
     functions only run if the caller waits for them.
     """
-    views, settings = platform.active_definitions().views_for_source(source), platform.settings
+    views, settings = (
+        platform.active_definitions(source.name).views_for_source(source),
+        platform.settings,
+    )
     log: Any = platform.event_log(str(source.stream), source.partitions)
     with closing(log):
         for partition in range(source.partitions):

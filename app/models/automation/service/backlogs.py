@@ -10,6 +10,7 @@ import hashlib
 from collections.abc import Collection
 from dataclasses import dataclass
 
+from tondo.app.catalog.applied_library import AppliedLibrary
 from tondo.app.catalog.definitions import services_reading
 from tondo.app.catalog.derivations import derived_sources
 from tondo.app.catalog.store import Catalog
@@ -72,8 +73,7 @@ class Backlogs:
 
     def _renewal(self, view: FeatureView) -> list[int]:
         """Changes before a view would turn stale, so that one whose source is quiet never does."""
-        resources = self.catalog.resources("FeatureService", "RequestView")
-        services = services_reading([each.definition for each in resources], view.name)
+        services = services_reading(AppliedLibrary(self.catalog, lambda _: {}), view.name)
         limits = [each.max_staleness for each in services if each.max_staleness]
         limits += [max(each.lookback, HOUR) for each in view.aggregations.values() if each.lookback]
         if not limits or view.source.stream is not None:

@@ -18,5 +18,5 @@ def test_references_are_followed_through_request_views():
     outer = f.RequestView("outer", request={}, features={"b": f.ref("inner:a") + 1})
     service = f.FeatureService("svc", [outer])
     library = Library.from_definitions([entity, source, read, unread, inner, outer, service])
-    assert services_reading(library.definitions(), "read") == [service]
-    assert services_reading(library.definitions(), "unread") == []
+    assert services_reading(library, "read") == [service]
+    assert services_reading(library, "unread") == []

@@ -25,7 +25,11 @@ from tondo.app.catalog.experiment_status import (
 )
 from tondo.app.catalog.resources import Status, make, resource_from_definition
 from tondo.app.catalog.store import Catalog
-from tondo.app.catalog.view_versions import ActiveDefinitions, view_version_consumers
+from tondo.app.catalog.view_versions import (
+    ActiveDefinitions,
+    versions_in_use,
+    view_version_consumers,
+)
 from tondo.app.data.features.service.materializing import materialize_with_older_versions
 from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.app.installation.compose import Platform
@@ -102,7 +106,9 @@ def deploy(catalog: Catalog, **versions: int) -> None:
 def kept(catalog: Catalog, gallery: MemoryGallery) -> list[FeatureView]:
     """What is brought up to date beside the views of now."""
     library = build_library((s.resource for s in catalog.list()), catalog.replaced("FeatureView"))
-    return ActiveDefinitions(library, view_version_consumers(catalog, gallery)).retained_views()
+    return ActiveDefinitions(
+        library, view_version_consumers(catalog, versions_in_use(catalog, gallery))
+    ).retained_views()
 
 
 @pytest.mark.parametrize("role", ["serving", "previous", "target"])
@@ -113,7 +119,9 @@ def test_a_deployed_version_keeps_what_it_has_learned(
     assert kept(catalog, gallery) == []
     deploy(catalog, **{role: 1})
     assert kept(catalog, gallery) == [OLD]
-    assert view_version_consumers(catalog, gallery)[OLD.fingerprint] == ["Deployment/fraud"]
+    assert view_version_consumers(catalog, versions_in_use(catalog, gallery))[OLD.fingerprint] == [
+        "Deployment/fraud"
+    ]
     deploy(catalog, **{role: 2})
     assert kept(catalog, gallery) == []
 
