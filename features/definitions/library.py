@@ -257,6 +257,11 @@ class Library:
         """All feature views."""
         return self._all(FeatureView)
 
+    def views_of(self, source: Source) -> list[FeatureView]:
+        """The feature views over a source."""
+        views = (each for each in self.mentioning(source.name) if isinstance(each, FeatureView))
+        return [view for view in views if view.source.name == source.name]
+
     def request_views(self) -> list[RequestView]:
         """All request views."""
         return self._all(RequestView)

@@ -32,7 +32,6 @@ from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
-from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import SECOND
 from tondo.features.findings import Finding
 from tondo.features.findings.reporting import stop_on_errors
@@ -178,7 +177,7 @@ class _Review:
     def __call__(self, staged: StagedLoad) -> None:
         self.lock_table()
         lake, library, source = self.platform.lake(), self.library, self.source
-        views, report = _source_views(library, source), staged.report
+        views, report = library.views_of(source), staged.report
         load = Load(lake, library, with_table_schema(source, lake), views, staged, self.request)
         findings = check_load(load)
         is_change = (report.rows or report.replaced) and not self.request.stream
@@ -248,19 +247,13 @@ def _prepare_sync(
     )
     lake.create(source_table_spec(typed_source))
     validator = RowValidator.for_lake(lake, typed_source, typed_files, clock.now(), tolerance)
-    plan = plan_sync(
-        lake, validator, typed_files, command, has_keys=bool(_source_views(library, source))
-    )
+    plan = plan_sync(lake, validator, typed_files, command, has_keys=bool(library.views_of(source)))
     return plan.action, plan.remarks, () if plan.action == "nothing" else files
-
-
-def _source_views(library: Library, source: Source) -> list[FeatureView]:
-    return [view for view in library.views() if view.source.name == source.name]
 
 
 def _required_columns(library: Library, source: Source) -> dict[str, DType | None]:
     """Maps each column read by a source's views to its entity key type, or None if not a key."""
-    views = _source_views(library, source)
+    views = library.views_of(source)
     columns: dict[str, DType | None] = {name: None for v in views for name in v.columns_read()}
     return columns | {
         k: t

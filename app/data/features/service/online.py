@@ -193,8 +193,7 @@ def views_to_materialize(platform: OnlineStores, library: Library, source: Sourc
         except Unavailable:
             return True  # the store is down, so assume that the view is online
 
-    views = (view for view in library.views() if view.source.name == source.name)
-    return [view.name for view in views if is_online(view)]
+    return [view.name for view in library.views_of(source) if is_online(view)]
 
 
 def outdated_views(platform: Platform, library: Library, source: Source) -> list[str]:
@@ -206,7 +205,7 @@ def outdated_views(platform: Platform, library: Library, source: Source) -> list
     current_snapshot_ids = {
         snapshot.id for snapshot in snapshots[max(load_indexes, default=0) :]
     } or {0}
-    views = (view for view in library.views() if view.source.name == source.name)
+    views = library.views_of(source)
     with suppress(Unavailable):
         latest_versions = {view.name: store.versions(view_id(view))[:1] for view in views}
         return [

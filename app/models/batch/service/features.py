@@ -12,6 +12,7 @@ import pyarrow.parquet as pq
 
 from tondo.app.catalog.kept_views import frozen_reason, frozen_view_finding
 from tondo.app.data.features import expired_join_warnings, measure_source
+from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.stores.definitions import MetadataAndLake
 from tondo.features.batch.bad_value_remarks import bad_value_remarks
@@ -103,8 +104,10 @@ def frozen_view_warnings(
 def frozen_view_reason(platform: MetadataAndLake, view: FeatureView) -> str:
     """Returns why a view that was redefined no longer gets new rows, or "" if it does."""
     library = platform.library()
-    applied = {each.name: each.fingerprint for each in library.views()}
-    is_redefined = applied.get(view.name, view.fingerprint) != view.fingerprint
+    try:
+        is_redefined = library.view(view.name).fingerprint != view.fingerprint
+    except NotFound:
+        return ""
     return frozen_reason(view, library) if is_redefined else ""
 
 

@@ -15,7 +15,7 @@ import pyarrow.parquet as pq
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.row_origins import record_origin
 from tondo.app.data.features import check_derived_table, create_join
-from tondo.app.errors import BadInput
+from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
@@ -106,10 +106,10 @@ class RowSource:
         if self.drafts:
             return draft_library(self.platform, self.drafts)
         library = self.platform.library()
-        if all(service.name != self.model.service for service in library.services()):
-            library = preview_library(
-                self.platform, find_project_dir(self.file)
-            )  # it is not applied
+        try:
+            library.service(self.model.service)
+        except NotFound:  # it is not applied
+            library = preview_library(self.platform, find_project_dir(self.file))
             follow_drafts(self.platform, library.definitions(), self.platform.project)
         return library
 
