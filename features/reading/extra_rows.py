@@ -8,11 +8,9 @@ does not depend on which columns are read.
 
 from __future__ import annotations
 
-import itertools
 import math
 import re
-from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
@@ -24,6 +22,14 @@ import pyarrow.compute as pc
 
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
+from tondo.features.reading.column_profiles import (
+    NUMBER_PATTERN,
+    ColumnProfile,
+    cell_number,
+    contains_digit,
+    decode_cell,
+    is_blank,
+)
 from tondo.features.reading.limits import list_some
 from tondo.features.reading.numbers import CURRENCIES, PLACEHOLDERS, UNIT_NAMES
 from tondo.features.reading.subtotals import find_subtotal_rows
@@ -64,16 +70,10 @@ _NOTE_PATTERN = re.compile(
 _UNIT_PATTERN = re.compile(
     rf"[(\[]\D+[)\]]|(?:in )?(?:{CURRENCIES}|%|{UNIT_NAMES})|(?i:[dmy./-]{{8,10}})"
 )
-_NUMBER_PATTERN = re.compile(
-    rf"[-+(\u2212]?(?:{CURRENCIES})? ?[-\u2212]?\d[\d.,'\s]*(?:(?<=\d)- ?)?"
-    rf"(?:{CURRENCIES}|%|{UNIT_NAMES})?\)?"
-)
-_DATE_PATTERN = re.compile(r"\d{1,4}[-/. ](?:\d\d?|[^\W\d]{3,9})[-/. ]\d{1,4}(?:[T ,].*)?")
 _TRAILING_ROWS = 8
 """The number of trailing rows that are checked for totals regardless of their label."""
 _SAMPLE_ROWS, _MIN_ROWS = 500, 5
 """The maximum and minimum number of rows used to profile the columns."""
-_MIN_MATCH_FRACTION = 0.98
 _MIN_SIGNIFICANT_DIGITS = 4
 """The significant digits required to rule out a coincidental match with a sum."""
 
@@ -129,7 +129,7 @@ def classify_line(cells: Sequence[str], *, is_at_end: bool) -> str | None:
     """Classifies a line with the wrong field count. Returns None if it may be a damaged row."""
     first_cell, *other_cells = [cell.strip() for cell in cells if cell.strip()]
     if _LONG_LABEL_PATTERN.fullmatch(first_cell) and all(
-        map(_NUMBER_PATTERN.fullmatch, other_cells)
+        map(NUMBER_PATTERN.fullmatch, other_cells)
     ):
         is_clear_label = _TOTAL_LABEL_PATTERN.fullmatch(first_cell) or _SUBTOTAL_PATTERN.search(
             first_cell
@@ -176,28 +176,6 @@ def find_extra_rows(
     return dict(sorted(rows_by_index.items()))
 
 
-@dataclass(frozen=True, slots=True)
-class _ColumnProfile:
-    """Properties shared by nearly all cells in a column, and the largest number seen."""
-
-    is_filled: bool
-    is_number: bool
-    is_date: bool
-    has_digits: bool
-    is_one_word: bool
-    largest: float
-
-    @property
-    def is_typed(self) -> bool:
-        """Whether the column holds numbers or dates."""
-        return self.is_number or self.is_date
-
-    @property
-    def has_ids(self) -> bool:
-        """Whether the values look like identifiers, such as ``A-17``."""
-        return self.has_digits and self.is_one_word
-
-
 class _RowClassifier:
     """Detects non-data rows in a batch. For speed, only likely candidates are inspected."""
 
@@ -237,7 +215,7 @@ class _RowClassifier:
 
     def cells(self, row: int) -> list[str]:
         """Returns a row's cells as strings, with "" for null."""
-        return [_decode_cell(column[row].as_py()) for column in self._columns]
+        return [decode_cell(column[row].as_py()) for column in self._columns]
 
     def classify(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
         """Classifies a row as a header, units, totals or a note. Returns None for data."""
@@ -252,7 +230,7 @@ class _RowClassifier:
     def is_reordered_header(self, cells: Sequence[str]) -> bool:
         """Checks whether a row repeats the header names in a different order."""
         is_reordered = [*cells] != [*self._names] and sorted(cells) == sorted(self._names)
-        has_words = is_reordered and not any(map(_NUMBER_PATTERN.fullmatch, cells))
+        has_words = is_reordered and not any(map(NUMBER_PATTERN.fullmatch, cells))
         return has_words and any(profile.is_typed for profile in self._column_profiles)
 
     def exclude(self, row: int, kind: str) -> None:
@@ -319,7 +297,7 @@ class _RowClassifier:
         )
 
     @cached_property
-    def _column_profiles(self) -> list[_ColumnProfile]:
+    def _column_profiles(self) -> list[ColumnProfile]:
         """Each column's profile, or an empty list if there are no data rows to sample."""
         rows = np.flatnonzero(~self._suspect_mask & (self._filled_counts > 0))
         rows = rows[rows != self._last_filled_row]
@@ -327,35 +305,18 @@ class _RowClassifier:
         sample = pa.array(rows[:: -(len(rows) // _SAMPLE_ROWS + 1)])
         if not len(sample):
             return []
-        return [self._profile_column(column.take(sample).to_pylist()) for column in self._columns]
+        return [ColumnProfile(column.take(sample), self._decimal) for column in self._columns]
 
-    def _profile_column(self, cells: Sequence[bytes | None]) -> _ColumnProfile:
-        decoded = ((_decode_cell(cell), count) for cell, count in Counter(cells).items())
-        strings = [(text, count) for text, count in decoded if not _is_blank(text)]
-        filled_count = sum(count for _, count in strings)
-        numbers = {text: abs(self._parse_number(text)) for text, _ in strings}
-        threshold = max(1.0, _MIN_MATCH_FRACTION * filled_count)
-
-        def is_usual(matches: Callable[[str], object]) -> bool:
-            return sum(count for text, count in strings if matches(text)) >= threshold
-
-        return _ColumnProfile(
-            is_filled=filled_count >= _MIN_MATCH_FRACTION * len(cells),
-            is_number=is_usual(lambda text: not math.isnan(numbers[text])),
-            is_date=is_usual(_DATE_PATTERN.fullmatch),
-            has_digits=is_usual(_has_digits),
-            is_one_word=is_usual(lambda text: " " not in text),
-            largest=max(itertools.filterfalse(math.isnan, numbers.values()), default=0.0),
-        )
-
-    def _blank_columns(self, cells: Sequence[str]) -> list[_ColumnProfile]:
+    def _blank_columns(self, cells: Sequence[str]) -> list[ColumnProfile]:
         """Returns the columns that are blank in this row but usually contain a value."""
         pairs = zip(cells, self._column_profiles, strict=True)
-        return [profile for cell, profile in pairs if profile.is_filled and _is_blank(cell)]
+        return [profile for cell, profile in pairs if is_blank(cell) and profile.is_filled]
 
     def _has_units(self, cells: Sequence[str]) -> bool:
+        if any(NUMBER_PATTERN.fullmatch(c) and not _UNIT_PATTERN.fullmatch(c) for c in cells):
+            return False
         pairs = [
-            (c, s) for c, s in zip(cells, self._column_profiles, strict=True) if not _is_blank(c)
+            (c, s) for c, s in zip(cells, self._column_profiles, strict=True) if not is_blank(c)
         ]
         number_cells = [cell for cell, profile in pairs if profile.is_number]
         if not pairs:  # only dashes, for numbers without a unit
@@ -367,18 +328,20 @@ class _RowClassifier:
         if (
             not number_cells
             or self._last_filled_row < _MIN_ROWS
-            or any(map(_NUMBER_PATTERN.fullmatch, number_cells))
+            or any(map(NUMBER_PATTERN.fullmatch, number_cells))
         ):
             return False
         text_cells = [cell for cell, profile in pairs if not profile.is_number]
         if not all(map(_UNIT_PATTERN.fullmatch, text_cells)):
             return False
         has_known_unit = any(map(_UNIT_PATTERN.fullmatch, number_cells))
-        return has_known_unit or (len(number_cells) > 1 and not any(map(_has_digits, number_cells)))
+        return has_known_unit or (
+            len(number_cells) > 1 and not any(map(contains_digit, number_cells))
+        )
 
     def _classify_totals(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
         text_indexes = [
-            i for i, c in enumerate(cells) if not (_is_blank(c) or _NUMBER_PATTERN.fullmatch(c))
+            i for i, c in enumerate(cells) if not (is_blank(c) or NUMBER_PATTERN.fullmatch(c))
         ]
         for index in text_indexes:
             if _TOTAL_LABEL_PATTERN.fullmatch(cells[index]) or _LONG_LABEL_PATTERN.fullmatch(
@@ -525,7 +488,7 @@ class _RowClassifier:
                 )
         unique_values = (column.filter(pa.array(is_complete)).unique() for column in self._columns)
         return frozenset(
-            _decode_cell(cell) for column in unique_values for cell in column.to_pylist()
+            decode_cell(cell) for column in unique_values for cell in column.to_pylist()
         )
 
     def _classify_note(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
@@ -545,10 +508,10 @@ class _RowClassifier:
         is_at_end = row > self._last_filled_row - _TRAILING_ROWS
         if _NOTE_PATTERN.match(text) or (text.endswith(":") and is_at_end):
             return is_at_end or profile.has_digits or profile.is_one_word
-        if len(filled_indexes) > 1 or self._last_filled_row < _MIN_ROWS or _is_blank(text):
+        if len(filled_indexes) > 1 or self._last_filled_row < _MIN_ROWS or is_blank(text):
             return False
         has_words = re.search(r"[^\W\d]{3}", text) is not None
-        if profile.has_digits and has_words and not _has_digits(text):
+        if profile.has_digits and has_words and not contains_digit(text):
             return True
         # A name of two words may be a key without values, but not among ids, numbers or dates.
         return (
@@ -595,22 +558,14 @@ class _RowClassifier:
         if index not in self._running_sums_cache:
             codes = self._columns[index].fill_null(b"").dictionary_encode()
             numbers = np.array(
-                [self._parse_number(_decode_cell(c)) for c in codes.dictionary.to_pylist()]
+                [self._parse_number(decode_cell(c)) for c in codes.dictionary.to_pylist()]
             )
             column = np.nan_to_num(numbers)[codes.indices.to_numpy()]
             self._running_sums_cache[index] = np.concatenate([[0.0], np.cumsum(column)])
         return self._running_sums_cache[index]
 
     def _parse_number(self, text: str) -> float:
-        """Parses a cell as a number. Returns NaN if it is not numeric."""
-        if text.isdecimal():
-            return float(text)
-        if _NUMBER_PATTERN.fullmatch(text):
-            decimal_mark = "," if self._decimal == "," else "."
-            with suppress(ValueError):
-                number = float(re.sub(rf"[^\d{decimal_mark}]", "", text).replace(",", "."))
-                return -number if re.search("[-(\u2212]", text) else number
-        return math.nan
+        return cell_number(text, self._decimal)
 
 
 def _may_have_labels(column: pa.Array) -> bool:
@@ -623,19 +578,7 @@ def _to_mask(flags: pa.Array) -> Mask:
     return np.asarray(flags.fill_null(False).to_numpy(zero_copy_only=False))
 
 
-def _decode_cell(cell: bytes | None) -> str:
-    return (cell or b"").decode(errors="replace").strip().removeprefix("\ufeff")
-
-
-def _is_blank(text: str) -> bool:
-    return not text or text.casefold() in PLACEHOLDERS
-
-
-def _has_digits(text: str) -> bool:
-    return re.search(r"\d", text) is not None
-
-
 def _looks_like_code(label: str) -> bool:
     """Checks whether a label may be an id or product, such as ``total-17`` or ``Total 5W30``."""
     is_sentence = len(label.split()) > 2 or ":" in label
-    return _has_digits(label) and not (is_sentence or re.search(r"\d{4}|\(", label))
+    return contains_digit(label) and not (is_sentence or re.search(r"\d{4}|\(", label))

@@ -7,6 +7,8 @@ import io
 import re
 from dataclasses import dataclass
 
+import numpy as np
+
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
 from tondo.features.reading.encodings import open_text
@@ -69,7 +71,7 @@ class _QuoteScanner:
 
     def scan(self, block: str) -> None:
         """Scans a block of lines. Raises BadInput if a stray quote merges rows."""
-        pos = 0 if self._value or '"' in block else len(block)
+        pos = 0 if self._value or not self._is_ordinary(block) else len(block)
         while pos < len(block):
             pos = (
                 self._read_value(block, pos, self._value)
@@ -96,6 +98,20 @@ class _QuoteScanner:
             )
             for message, (line, count) in self._warnings.items()
         )
+
+    def _is_ordinary(self, block: str) -> bool:
+        """Whether all quotes enclose whole values within a line, which is quick to see."""
+        if '"' not in block:
+            return True
+        if self._layout.escaped and "\\" in block:
+            return False
+        codes = np.frombuffer(f"\n{block}\n".encode(_RAW_ENCODING), np.uint8)
+        quotes = np.flatnonzero(codes == ord('"'))
+        line_breaks = np.flatnonzero((codes == ord("\n")) | (codes == ord("\r")))
+        if (np.searchsorted(quotes, line_breaks) % 2).any():
+            return False
+        neighbors = codes[quotes[::2] - 1].tobytes() + codes[quotes[1::2] + 1].tobytes()
+        return not neighbors.translate(None, f'"\r\n{self._layout.separator}'.encode())
 
     def _skip_to_quote(self, block: str, pos: int) -> int:
         """Skips ordinary text and returns the offset after the next possible opening quote."""
