@@ -76,13 +76,15 @@ def post_to_service(platform: Installation, path: str, body: Any) -> Any:
 
     url, headers = _locate_service(platform)
     try:
-        response = shared_client(uses_proxies=False).post(
+        # ``post`` would spend a quarter of its time merging in defaults, of which none is needed.
+        request = httpx.Request(
+            "POST",
             url + path,
             content=json.dumps(body).encode(),  # httpx would refuse NaN
             headers=headers | _JSON_HEADERS | reader_header(),
-            timeout=_TIMEOUT_S,
-            follow_redirects=True,
+            extensions={"timeout": httpx.Timeout(_TIMEOUT_S).as_dict()},
         )
+        response = shared_client(uses_proxies=False).send(request, follow_redirects=True)
     except httpx.HTTPError as error:
         raise Unavailable(f"{url} is not responding: {error}", "Run: tondo status") from error
     if response.status_code >= 400:

@@ -105,18 +105,24 @@ class MetadataStores(Installation):
 
     def names(self, *namespaces: str) -> Names:
         """Returns a resolver for project-relative names in the given namespaces."""
+        with self.catalog() as catalog:
+            return self._names(catalog, *namespaces)
+
+    def _names(self, catalog: Catalog, *namespaces: str) -> Names:
         kinds = ("Project", *(kind for namespace in namespaces for kind in kinds_of(namespace)))
         roles = self.identity and tuple(self.identity.roles.items())
-        with self.catalog() as catalog:
-            return copy(catalog.reuse(kinds, _index_names, kinds, roles))  # it may allocate names
+        return copy(catalog.reuse(kinds, _index_names, kinds, roles))  # it may allocate names
 
     def resolve_name(self, namespace: str, name: str) -> str:
         """Resolves a user-supplied resource name to its stored name."""
         return self.names(namespace).resolve_reference(namespace, name, self.project)
 
-    def resolve_model(self, name: str) -> str:
-        """Resolves a project-relative model name to its globally unique name."""
-        return self.resolve_name(MODEL, name) if self.project else name
+    def resolve_model(self, name: str, catalog: Catalog | None = None) -> str:
+        """Resolves a project-relative model name. An open ``catalog`` saves opening another."""
+        if not self.project:
+            return name
+        names = self.names(MODEL) if catalog is None else self._names(catalog, MODEL)
+        return names.resolve_reference(MODEL, name, self.project)
 
     def resolve_label(self, ref: str) -> str:
         """Resolves the source name in a ``source:column`` label reference."""

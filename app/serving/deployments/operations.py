@@ -180,15 +180,15 @@ def model_inputs(platform: Platform, who: Identity, model: ServedModel) -> Reque
 
 def _visible_name(platform: Platform, who: Identity, model: str) -> str:
     """Returns the stored name of a served model or chain. Raises NotFound if it is hidden."""
-    name = scope_to_caller(platform, who).resolve_model(model)
-    with mask_not_found(who, "Model", model):
-        with platform.catalog() as catalog:
+    with platform.catalog() as catalog:
+        name = scope_to_caller(platform, who).resolve_model(model, catalog)
+        with mask_not_found(who, "Model", model):
             if chain := chains_by_model_name(catalog.resources("Chain")).get(name):
                 subject = {"kind": "Chain", "name": chain.name}
             else:
                 subject = {"deployment": deployment_name(name, catalog)}
-        if not who.may(Role.VIEWER, ALL_PROJECTS):
-            require_visible(who, platform, subject)
+            if not who.may(Role.VIEWER, ALL_PROJECTS):
+                require_visible(who, platform, subject)
     return name
 
 
