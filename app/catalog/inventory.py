@@ -86,6 +86,7 @@ class Inventory:
         self.batches: dict[str, BatchTable] = {}
         self._families = defaultdict[str, set[str]](set)
         self._runs: dict[str, Resource] = {}
+        self._uses_by_service: dict[str, list[ViewUse]] = {}
         resources = [(resource, False) for resource in former_resources]
         resources += [
             (s.resource, True) for s in sorted(current_resources, key=lambda s: s.updated_at)
@@ -114,6 +115,7 @@ class Inventory:
             if not (is_applied and versions[-1].item == definition):
                 owner = versions[-1].project if is_applied else project
                 versions.append(OwnedVersion(definition, owner, is_current=True))
+        self._uses_by_service.clear()
 
     def add_definitions(self, definitions: Iterable[Definition], project: str) -> None:
         """Adds a project's unapplied definitions."""
@@ -121,6 +123,7 @@ class Inventory:
             versions = self._definition_versions(definition)
             if not (versions and versions[-1].is_current and versions[-1].item == definition):
                 versions.append(OwnedVersion(definition, project, is_current=True))
+        self._uses_by_service.clear()
 
     def current_sources(self) -> list[Source]:
         """Returns the sources that are applied, or were added as unapplied definitions."""
@@ -151,22 +154,29 @@ class Inventory:
 
     def service_uses(self, name: str) -> list[ViewUse]:
         """Returns the views that any version of a service reads."""
-        uses: list[ViewUse] = []
-        for service in self.services.get(name, ()):
-            roles = {each.role for each in service.item.views if isinstance(each, ViewRole)}
-            for member in service.item.views:
-                uses += (
-                    self._build_view_use(*read, service)
-                    for read in self._member_views(member, roles)
-                )
-        return uses
+        if name not in self._uses_by_service:
+            uses = {}  # a service's versions share most of their views
+            for service in self.services.get(name, ()):
+                roles = {each.role for each in service.item.views if isinstance(each, ViewRole)}
+                for member in service.item.views:
+                    for view, columns in self._member_views(member, roles):
+                        key = id(view), columns, service.project, service.is_current
+                        if key not in uses:
+                            uses[key] = self._build_view_use(view, columns, service)
+            self._uses_by_service[name] = [*uses.values()]
+        return [*self._uses_by_service[name]]
 
-    def model_uses(self, name: str) -> list[ViewUse]:
-        """Returns the views that any version of a model family or chain reads."""
-        return [
-            replace(use, project=model.project, is_current=use.is_current and model.is_current)
+    def model_uses(self, *names: str) -> list[ViewUse]:
+        """Returns the views that any version of these model families or chains reads."""
+        readers = dict.fromkeys(
+            (service, model.project, model.is_current)
+            for name in names
             for model in self.models.get(name, ())
             for service in self._model_services(model.item)
+        )
+        return [
+            replace(use, project=project, is_current=use.is_current and is_current)
+            for service, project, is_current in readers
             for use in self.service_uses(service)
         ]
 
@@ -247,7 +257,9 @@ class Inventory:
     ) -> OwnedVersion[FeatureView]:
         """Finds the project that defined a view, preferring ``reader`` if several did."""
         versions = self.views.get(view.name, [])
-        matches = [version for version in versions if version.item == view] or versions
+        # Fingerprints are kept, and so are far quicker to compare.
+        similar = (each for each in versions if each.item.fingerprint == view.fingerprint)
+        matches = [version for version in similar if version.item == view] or versions
         if not matches:
             return OwnedVersion(view, self.only_project or "", is_current=True)
         reader_versions = [version for version in matches if version.project == reader]

@@ -79,7 +79,7 @@ class KeyLineage:
         """The names of all source tables and batch prediction tables."""
         service_uses = map(inventory.service_uses, inventory.services)
         uses_by_reader = [*self._table_uses.values(), *service_uses]
-        self._uses = [*chain(*uses_by_reader, *map(inventory.model_uses, inventory.models))]
+        self._uses = [*chain(*uses_by_reader, inventory.model_uses(*inventory.models))]
         self._equivalent_entities = {EntityId(entity.name, self.project): entity.keys}
         self.linked = set[EntityId]()
         """Other entities that share a lookup column with this entity."""

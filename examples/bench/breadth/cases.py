@@ -243,6 +243,9 @@ CASES: Mapping[str, Case] = {
     "request_erasure": _of_rows(
         None, "features erase customer --key id=c{c.number} --across-projects --yes"
     ),
+    "apply after an erasure": _of_all(
+        lambda s, c: s.apply(c.project), "apply . --yes", _edit, baselines.import_files
+    ),
 }
 """Each name starts with that of an operation."""
 
