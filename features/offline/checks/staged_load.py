@@ -143,8 +143,7 @@ def _check_against_earlier_rows(load: Load) -> Iterator[Finding]:
 
 def _shared_table_warnings(library: Library, source: Source) -> list[Finding]:
     """Warns if another source uses the same table, which is often a copy-and-paste mistake."""
-    sources = (each for each in library.definitions() if isinstance(each, Source))
-    if all(other.table != source.table or other.name == source.name for other in sources):
+    if all(other.table != source.table or other.name == source.name for other in library.sources()):
         return []
     # The other source stays unnamed, as its project may be hidden from the caller.
     return [

@@ -1,11 +1,16 @@
 """Work on one view or source parses only the definitions around it, and decides the same."""
 
+from datetime import UTC, datetime
 from random import Random
 
+import pyarrow as pa
 import pytest
 
+import tondo
 import tondo.features as f
 from tondo.app.catalog import resources as resources_module
+from tondo.app.catalog import reuse
+from tondo.app.catalog import store as catalog_module
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.definitions import services_reading
 from tondo.app.catalog.resources import resource_from_definition
@@ -117,3 +122,22 @@ def test_a_model_with_an_unknown_fingerprint_needs_all_definitions(platform):
         put(catalog, view("v1", SOURCES[0], 1), view("v2", SOURCES[1], 1))
     use(platform, "a", [view("v1", SOURCES[0], 2)])
     assert [each.family for each in platform.active_definitions("v1").models] == ["a"]
+
+
+def test_loading_and_reading_one_view_parses_no_other(tmp_path, monkeypatch):
+    """This is what each command pays for, since it starts without any parsed definition."""
+    store = tondo.open(tmp_path / "other-home", project="p")
+    for days in (1, 2):
+        store.apply(view("mine", SOURCES[0], days), view("other", SOURCES[1], days))
+    store.apply(f.FeatureService("svc", ["mine:x"]))
+    reuse._entries.clear()
+    catalog_module._resources_by_blob.clear()
+    parse, parsed = resources_module._parse_definition, set()
+    monkeypatch.setattr(
+        resources_module, "_parse_definition", lambda k: parsed.add(k.data["name"]) or parse(k)
+    )
+    store.ingest("s1", pa.table({"k": ["a"], "t": [datetime.now(UTC)], "x": [2.5]}))
+    store.materialize("mine")
+    assert [*store.get("svc", {"k": "a"})["values"].values()] == [2.5]
+    assert "mine" in parsed
+    assert "other" not in parsed
