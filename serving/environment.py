@@ -10,6 +10,8 @@ _BASE_ENV: Mapping[str, str] = {
     "RAY_SERVE_THROUGHPUT_OPTIMIZED": "1",
     # The control actor and scripts call handles from threads without an event loop.
     "RAY_SERVE_RUN_ROUTER_IN_SEPARATE_LOOP": "1",
+    # The default is 4 MB, which the desired state exceeds with about 1,600 views.
+    "RAY_SERVE_REPLICA_GRPC_MAX_MESSAGE_LENGTH": str(2**31 - 1),
     "RAY_SERVE_HAPROXY_METRICS_ENABLED": "0",
     "RAY_worker_niceness": "0",
     # From Ray 2.61 on, metrics would need its token, which Prometheus does not have.

@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,8 @@ from tondo.serving.inputs.policy import ServingPolicy
 
 _MEMORY_PER_BYTE = 3
 """The ratio of a loaded model's memory to its package size (measured: 2.3 to 2.9)."""
+_DIGEST_BYTES = len('{"digest":"') + 64
+"""A state's file starts with its digest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,9 +126,15 @@ def save_state(path: Path, state: DesiredState) -> None:
 def load_state(path: Path) -> DesiredState | None:
     """Loads the saved state, or returns None if missing. Raises DamagedData if corrupt."""
     try:
-        content = path.read_bytes()
+        with path.open("rb") as file:
+            return _read_state(path, (file.read(_DIGEST_BYTES), path.stat().st_mtime_ns))
     except FileNotFoundError:
         return None
+
+
+@lru_cache(maxsize=1)  # a state has every service's plan, and the control loop reads it each step
+def _read_state(path: Path, signature: tuple[bytes, int]) -> DesiredState:
+    content = path.read_bytes()
     try:
         file = orjson.loads(content)
         if file["digest"] == _compute_digest(file["state"]):

@@ -16,6 +16,8 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+import orjson
+
 from tondo.features.errors import is_transient
 from tondo.serving.arms.split import CURRENT_ARM, SHADOW, Split, strip_arm_suffix
 from tondo.serving.arms.trial import ActiveSplit, ShadowWorker
@@ -98,6 +100,7 @@ class ModelSlots:
         self._retry_lock = threading.Lock()
         self._desired_state = DesiredState(generation=-1)
         self._slots: Mapping[str, _Slot] = {}
+        self._services: Mapping[bytes, OnlineFeatures] = {}
         self._shadow_worker = ShadowWorker()
 
     @property
@@ -241,10 +244,14 @@ class ModelSlots:
         services = {
             m.plan.service: OnlineFeatures(m.plan, m.reader) for m in cached_models if m is not None
         }
-        for data in desired_state.services:
-            service = self._load_service(data)
-            # The current definition replaces that of a model which happens to be in memory.
-            services[service.plan.service] = service
+        # Every state has all services, and few of them change.
+        plans = {orjson.dumps(data): data for data in desired_state.services}
+        self._services = {
+            text: self._services.get(text) or self._load_service(data)
+            for text, data in plans.items()
+        }
+        # The current definition replaces that of a model which happens to be in memory.
+        services |= {service.plan.service: service for service in self._services.values()}
         current_names = {model.name for model in desired_state.models if model.arm == CURRENT_ARM}
         failed_models = frozenset(current_names - models.keys())
         return Loaded(

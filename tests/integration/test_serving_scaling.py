@@ -154,6 +154,20 @@ def test_replicas_of_a_model_have_what_it_needs(clients: Clients, tmp_path: Path
     remove_dedicated_replicas(MODEL)
 
 
+def test_a_large_state_reaches_the_replicas(clients: Clients, tmp_path: Path) -> None:
+    """By default, Serve refuses a call of more than 4 MB."""
+    from tondo.serving.capacity.dedicated_replicas import SHARED_GROUP
+    from tondo.serving.on_ray import set_models
+
+    state = load_state(platform_at(tmp_path).home.serving_state)
+    assert state is not None
+    projects = {f"features/{number:0100}": "other" for number in range(60_000)}
+    (statuses,) = set_models(
+        [SHARED_GROUP], replace(state, projects={**state.projects, **projects})
+    )
+    assert [each["name"] for each in statuses] == [model.name for model in state.models]
+
+
 def _require_gpus(home: Path) -> None:
     from tondo.serving.capacity.dedicated_replicas import SHARED_GROUP
     from tondo.serving.on_ray import set_models

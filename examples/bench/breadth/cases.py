@@ -60,10 +60,11 @@ def _add_entity(company: Company) -> None:
 
 
 def _write_prompt(company: Company) -> None:
-    company.path(".yaml").write_text(yaml.safe_dump(_prompt(company)))
+    company.path(".yaml").write_text(yaml.safe_dump(prompt(company)))
 
 
-def _prompt(company: Company) -> dict[str, object]:
+def prompt(company: Company) -> dict[str, object]:
+    """Returns a prompt that differs for each call."""
     return {
         "model": "any",
         "messages": [{"role": "user", "content": f"Answer in {company.number} words."}],
@@ -209,7 +210,7 @@ CASES: Mapping[str, Case] = {
     ),
     "verify_audit": _of_all(lambda s, c: s.verify_audit(), "audit verify"),
     "add_prompt": Case(
-        lambda s, c: s.add_prompt("note", _prompt(c)),
+        lambda s, c: s.add_prompt("note", prompt(c)),
         "llm prompts add note ../{c.number}.yaml",
         _write_prompt,
     ),

@@ -80,6 +80,8 @@ class Company:
         self._now = int(time.time()) * 1_000_000
         self.number = 0
         """Differs for each call, which uses it for the names that must be new."""
+        self.url = self.key = self.request_id = ""
+        """Those of the running platform, and of a prediction that it has logged."""
         self._write_project()
         self.store = store = tondo.open(self.home, project="bench")
         store.apply(self.project)

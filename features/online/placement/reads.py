@@ -86,8 +86,10 @@ class PlacedReads(OnlineReads):
     ) -> tuple[Sequence[EntityCells | None], Unavailable | None]:
         """Replaces the results of any view that the store ``name`` does not own."""
         results, first_error = dict(zip(entities, cells, strict=True)), None
-        for view in dict.fromkeys(view for view, _ in entities):
-            batch = [entity for entity in results if entity[0] == view]
+        batches: dict[str, list[EntityKey]] = {}
+        for entity in results:
+            batches.setdefault(entity[0], []).append(entity)
+        for batch in batches.values():
             try:
                 cells = self._verify_view(name, batch, [results[entity] for entity in batch], at)
             except Unavailable as error:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import logging
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -42,6 +41,11 @@ from tondo.app.cluster.lifecycle.policy.reconcile import (
     reconcile,
 )
 from tondo.app.cluster.lifecycle.service.loop.experiments import ExperimentReconciler
+from tondo.app.cluster.lifecycle.service.loop.service_plans import (
+    ServicePlans,
+    resolve_plans,
+    services_digest,
+)
 from tondo.app.cluster.lifecycle.service.loop.world import (
     CandidateValidator,
     ClusterRuntime,
@@ -67,8 +71,7 @@ from tondo.app.serving.deployments import (
     limit_forwarding,
 )
 from tondo.app.serving.llm import AdapterServices
-from tondo.features.definitions.library import Library, resolve
-from tondo.features.definitions.serial import to_canonical_json, to_data
+from tondo.features.definitions.library import Library
 from tondo.features.durations import MILLISECOND
 from tondo.features.system.clock import Clock
 from tondo.serving.inputs.policy import ServingPolicy
@@ -85,7 +88,7 @@ from tondo.training.gallery import Gallery, SqlGallery, check_not_pruned, having
 _MAX_ROUNDS = 12
 _log = logging.getLogger("tondo.control")
 
-ServicePlans = tuple[dict[str, Any], ...]
+
 ChoreRunner = Callable[[], Mapping[str, int]]
 """A callback that runs the periodic background tasks and returns a count for each."""
 ConsistencyGate = Callable[[str, int], ValidationVerdict]
@@ -317,7 +320,7 @@ class ControlPlane:
         inputs = [self.catalog.resources(*DEFINITIONS), *library.definitions()]
         known_inputs, plans = self._resolved
         if len(inputs) != len(known_inputs) or any(map(is_not, inputs, known_inputs)):
-            self._resolved = inputs, (plans := tuple(_resolve_plans(library)))
+            self._resolved = inputs, (plans := tuple(resolve_plans(library)))
         return library, (*plans, *self._adapter_services())
 
     def _execute(self, action: ReconcileAction) -> None:
@@ -491,16 +494,6 @@ class ControlPlane:
         )
 
 
-def services_digest(
-    services: ServicePlans,
-    policies: Iterable[ServingPolicy] = (),
-    projects: Mapping[str, str] | None = None,
-) -> str:
-    """Returns a digest of the feature services, serving policies and project assignments."""
-    content = [list(services), [policy.data() for policy in policies], dict(projects or {})]
-    return hashlib.sha256(to_canonical_json(content)).hexdigest()[:16]
-
-
 def _is_stalled(stored_resource: StoredResource) -> bool:
     """Returns whether a deployment has no version, or its version did not pass validation.
 
@@ -555,14 +548,3 @@ def desired_actors(
 
 def _read_subjects(catalog: Catalog) -> Mapping[str, str]:
     return readable_subjects(catalog.resources(*READ_KINDS))
-
-
-def _resolve_plans(library: Library) -> list[dict[str, Any]]:
-    """Returns each feature service's plan, skipping services that cannot be resolved yet."""
-    plans = []
-    for service in sorted(library.services(), key=lambda s: s.name):
-        try:
-            plans.append(to_data(resolve(library, service)))
-        except TondoError as error:
-            _log.info("service %s cannot be resolved yet: %s", service.name, error.what)
-    return plans
