@@ -10,9 +10,11 @@ from pathlib import Path
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.breadth.cases import CASES, NOT_TIMED, Case
 from tondo.examples.bench.breadth.company import Company, Size
+from tondo.examples.bench.breadth.running import RUNNING_CASES
 from tondo.examples.bench.breadth.timing import BASELINE, INTERFACES, Timings, time_cases
 from tondo.examples.bench.report import Json, build_report, resolve_size
 
+ALL_CASES = {**CASES, **RUNNING_CASES}
 VIEW_COUNT, GROWTH = 200, 10
 _ROWS_PER_VIEW, _MODELS_PER_VIEW = 250, 2.5
 _MAX_SLOWDOWN, _MAX_BASELINE_RATIO = 1.5, 3.0
@@ -22,7 +24,7 @@ USUAL, MORE_VIEWS, MORE_ROWS = "usual", "ten times the views", "ten times the ro
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs every case with ``size`` views. Ratios are divided by their targets, worst first."""
-    return measure(resolve_size(size, VIEW_COUNT, 10, "views"), INTERFACES, CASES)
+    return measure(resolve_size(size, VIEW_COUNT, 10, "views"), INTERFACES, ALL_CASES)
 
 
 def measure(views: int, interfaces: Collection[str], cases: Mapping[str, Case]) -> Json:
@@ -37,7 +39,8 @@ def measure(views: int, interfaces: Collection[str], cases: Mapping[str, Case]) 
     for label, size in sizes.items():
         print(f"{label}: {size}", file=sys.stderr)
         chosen = {n: case for n, case in cases.items() if case.reads_rows or label != MORE_ROWS}
-        with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
+        # Ray's sockets are in this folder, and their paths are limited to about 100 characters.
+        with tempfile.TemporaryDirectory(prefix="tondo-", dir="/tmp") as folder:
             timings[label] = time_cases(Company(Path(folder), size), interfaces, chosen)
     return build_report(
         "breadth",

@@ -242,7 +242,7 @@ CASES: Mapping[str, Case] = {
         lambda s, c: s.materialize("v0_0"), "features materialize v0_0", _load_events
     ),
     "request_erasure": _of_rows(
-        None, "features erase customer --key id=c{c.number} --across-projects --yes"
+        None, "features erase customer --key id={c.other_id} --across-projects --yes"
     ),
     "apply after an erasure": _of_all(
         lambda s, c: s.apply(c.project), "apply . --yes", _edit, baselines.import_files
@@ -252,14 +252,12 @@ CASES: Mapping[str, Case] = {
 
 NOT_TIMED: Mapping[str, str] = {
     "parts of operations that are timed": "definitions feature_inputs send_rows read_rows "
-    "show_work erasable_entity plan_erasure erasure_states erasure_progress",
-    "need a running platform": "take_snapshot replay_topic resume_topic rollout order_rollout "
-    "check_rollout explain_prediction predict model_inputs example remove_follower "
-    "experiment_report decide_experiment adapt_experiment check_monitor quality check replay "
-    "cancel backfill",
-    "need a gateway": "undo_adapter list_models spend costs list_llm_keys create_llm_key "
-    "revoke_llm_key promote_prompt undo_prompt",
-    "need what this installation lacks": "publish derive resume_erasures readmit "
-    "forget_lost_keys cancel_work compress import_model test_alerts backtest_predictions",
+    "show_work erasable_entity plan_erasure erasure_states erasure_progress model_inputs",
+    "need another server": "take_snapshot replay_topic resume_topic publish test_alerts "
+    "remove_follower undo_adapter",
+    "need a rollout or an experiment under way": "order_rollout check_rollout experiment_report "
+    "decide_experiment adapt_experiment",
+    "need what this installation lacks": "derive resume_erasures readmit forget_lost_keys cancel "
+    "cancel_work compress import_model backtest_predictions backfill",
 }
 """The names of all other operations, by the reason."""

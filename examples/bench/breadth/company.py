@@ -103,6 +103,11 @@ class Company:
         """Prepares for another call."""
         self.number = next(self._numbers)
 
+    @property
+    def other_id(self) -> str:
+        """A customer for the current call to erase, which is never the first."""
+        return f"c{1 + self.number % (self.size.rows // _EVENTS_PER_ENTITY - 1)}"
+
     def path(self, suffix: str) -> Path:
         """Returns the file of the current call."""
         return self.home.parent / f"{self.number}{suffix}"

@@ -26,7 +26,7 @@ kind: Monitor
 metadata: {name: spend.drift}
 spec: {family: bench.spend, window: 14d}
 """
-_KEYS = {"id": "c999"}
+_KEYS = {"id": "c0"}
 
 
 @contextmanager
@@ -34,11 +34,12 @@ def run_platform(company: Company, sandbox: Sandbox) -> Iterator[str]:
     """Deploys the model and has it predict a row for each key. Yields the platform's URL."""
     (company.project / "serving.yaml").write_text(_RESOURCES)
     try:
+        sandbox.run("tondo", "llm", "init")
         sandbox.run("tondo", "deploy", subfolder=company.project.name)
         company.request_id = company.store.predict("spend", company.keys)["request_id"]
         platform = sandbox.platform()
         company.url = require_cluster(platform).http
-        company.key = platform.keys().create("served", role="operator")
+        company.key = platform.home.operator_key.read_text().strip()
         yield company.url
     finally:
         sandbox.run("tondo", "down")
@@ -88,7 +89,6 @@ RUNNING_CASES: Mapping[str, Case] = {
     "replay": _of_rows(lambda s, c: s.replay_deployment("spend"), "replay spend"),
     "check_monitor": _of_rows(lambda s, c: s.check_monitor("spend.drift")),
     "quality": _of_rows(lambda s, c: s.quality("bench.spend"), "monitor quality bench.spend"),
-    "take_snapshot": _of_rows(lambda s, c: s.snapshot(), "features snapshot"),
     "apply on the running platform": replace(CASES["apply"], command=""),
     "list_models": Case(lambda s, c: s.llm_models(), "llm routes"),
     "spend": Case(lambda s, c: s.llm_spend(), "llm spend"),

@@ -9,11 +9,14 @@ import warnings
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from itertools import groupby
 
 import tondo
+from tondo.app.client.store import Store
 from tondo.app.installation.compose import platform_at
 from tondo.examples.bench.breadth.cases import Case
 from tondo.examples.bench.breadth.company import Company
+from tondo.examples.bench.breadth.running import RUNNING_CASES, run_platform
 from tondo.examples.bench.control_api import run_control_api
 from tondo.examples.bench.cpu import descendants_cpu_seconds, machine_cpu_seconds
 from tondo.examples.bench.sandbox import create_sandbox
@@ -30,31 +33,41 @@ type Timings = dict[str, dict[str, float]]
 def time_cases(company: Company, interfaces: Collection[str], cases: Mapping[str, Case]) -> Timings:
     """Times each case through the interfaces that have it, and its baseline."""
     timings: Timings = {}
-    with ExitStack() as stack:
-        stack.enter_context(warnings.catch_warnings(action="ignore"))
-        stores = {"open": company.store} if "open" in interfaces else {}
-        if "connect" in interfaces:
-            platform = platform_at(company.home)
-            url, _ = stack.enter_context(run_control_api(platform))
-            key = platform.keys().create("bench", role="operator")
-            stores["connect"] = tondo.connect(url, key, project="bench")
-        run_command = partial(_run_command, create_sandbox(company.home.parent).run)
-        for name, case in cases.items():
-            calls: dict[str, Callable[[Company], object]] = {
-                interface: partial(case.call, store)
-                for interface, store in stores.items()
-                if case.call and (interface == "open" or not case.is_local)
-            }
-            if case.command and "command" in interfaces:
-                calls["command"] = partial(run_command, case.command)
-            if case.baseline:
-                calls[BASELINE] = case.baseline
-            timings[name] = {
-                interface: _cpu_ms(company, case, call, interface)
-                for interface, call in calls.items()
-            }
-            print(f"  {name}: {timings[name]}", file=sys.stderr)
+    sandbox, platform = create_sandbox(company.home.parent), platform_at(company.home)
+    key = platform.keys().create("bench", role="operator")
+    run_command = partial(_run_command, sandbox.run)
+    for needs_platform, names in groupby(cases, RUNNING_CASES.__contains__):
+        with ExitStack() as stack:
+            stack.enter_context(warnings.catch_warnings(action="ignore"))
+            if needs_platform:
+                url = stack.enter_context(run_platform(company, sandbox))
+            else:
+                url, _ = stack.enter_context(run_control_api(platform))
+            stores = {"open": company.store, "connect": tondo.connect(url, key, project="bench")}
+            for name in names:
+                calls = _calls(cases[name], stores, run_command)
+                timings[name] = {
+                    interface: _cpu_ms(company, cases[name], call, interface)
+                    for interface, call in calls.items()
+                    if interface in (*interfaces, BASELINE)
+                }
+                print(f"  {name}: {timings[name]}", file=sys.stderr)
     return timings
+
+
+def _calls(
+    case: Case, stores: Mapping[str, Store], run_command: Callable[[str, Company], None]
+) -> dict[str, Callable[[Company], object]]:
+    calls: dict[str, Callable[[Company], object]] = {
+        interface: partial(case.call, store)
+        for interface, store in stores.items()
+        if case.call and (interface == "open" or not case.is_local)
+    }
+    if case.command:
+        calls["command"] = partial(run_command, case.command)
+    if case.baseline:
+        calls[BASELINE] = case.baseline
+    return calls
 
 
 def _run_command(run: Callable[..., str], command: str, company: Company) -> None:

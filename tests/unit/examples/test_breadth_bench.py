@@ -5,12 +5,12 @@ from collections import Counter
 import pytest
 
 from tondo.app.api.registry import all_operations
-from tondo.examples.bench.breadth import MORE_ROWS, MORE_VIEWS, USUAL, compare
+from tondo.examples.bench.breadth import ALL_CASES, MORE_ROWS, MORE_VIEWS, USUAL, compare
 from tondo.examples.bench.breadth.cases import CASES, NOT_TIMED
 
 
 def test_every_operation_is_timed_or_says_why_not():
-    timed = Counter(name.split()[0] for name in CASES)
+    timed = Counter(name.split()[0] for name in ALL_CASES)
     others = Counter(name for names in NOT_TIMED.values() for name in names.split())
     operations = Counter(operation.name for _, operation in all_operations())
     assert not operations - timed - others, "Add a case to examples/bench/breadth/cases.py."
