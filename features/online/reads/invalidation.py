@@ -34,6 +34,7 @@ MAX_LAG_US = SECOND
 _POLLS_PER_LAG = 3
 _IDLE_US = 6 * MINUTE
 """A view is no longer polled if nothing was cached for this long, which exceeds the usual TTLs."""
+_EXPECTED_US = 10 * SECOND
 _MAX_HISTORY = 1_024
 _BUCKETS_PER_CHANGE = 2_048
 """For each change in one poll. A key then shares a changed key's bucket every ten minutes."""
@@ -168,6 +169,11 @@ class ChangeFeed:
         changes = self._views.get(view) or self._views.setdefault(view, ViewChanges())
         changes.used_at = self._clock.now()
         return changes
+
+    def expect(self, view: str) -> None:
+        """Includes a view in the next few polls. A replica loads many views that nobody reads."""
+        changes = self._views.get(view) or self._views.setdefault(view, ViewChanges())
+        changes.used_at = max(changes.used_at, self._clock.now() - _IDLE_US + _EXPECTED_US)
 
     def receipt(self, cells: EntityCells, asked_at: int | None = None) -> Receipt | None:
         """Returns the receipt for cells, or None if their view is not published.

@@ -77,6 +77,9 @@ class EntityLoader:
         self._fallback: Final = OutageFallback(views, limits, snapshot, self._apply_mask)
         self._read_numbers: Final = itertools.count(1)
         self.mask: ErasureMask = {}
+        if self._changes is not None:
+            for view in views:
+                self._changes.expect(view.id)  # so that even the first entries can be kept
 
     def clear(self, mask: ErasureMask) -> None:
         """Forgets all cached cells, and masks those that are read from now on."""

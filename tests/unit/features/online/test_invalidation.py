@@ -97,6 +97,18 @@ def test_a_poll_reads_one_cell_for_each_view_in_use_however_many_readers_there_a
     assert reads == [[(world.version.view, OPEN_PAGE_KEY), (FIRST.view, OPEN_PAGE_KEY)]]
 
 
+def test_a_view_that_nobody_reads_is_soon_left_out_of_the_polls():
+    """A replica loads every feature service, and so thousands of views."""
+    world, reads = World(store := MemoryStore(), 0), []
+    feed, read = world.feeds[2], store.read
+    FeatureReader(plan(VIEW), store, cache_us=MINUTE, clock=world.clock, changes=feed)
+    world.ask(2)
+    world.clock.advance(MINUTE)
+    store.read = lambda entities, at: reads.append(entities) or read(entities, at)
+    feed.poll()
+    assert reads == [[(world.version.view, OPEN_PAGE_KEY)]]
+
+
 @pytest.mark.thorough
 def test_the_hit_rate_of_a_skewed_load_stays_at_95_percent_with_100_events_a_second():
     hit_rate, _ = _measure_hit_rate(_zipf_weights(), 10_000, 50_000, event_rate=100)
