@@ -18,7 +18,7 @@ from tondo.app.catalog.data_rights import READ_KINDS, readable_subjects
 from tondo.app.catalog.model_versions import find_version
 from tondo.app.client.local import local_store
 from tondo.app.client.store import Store
-from tondo.app.cluster.lifecycle.service.loop.plane import _resolve_plans
+from tondo.app.cluster.lifecycle.service.loop.service_plans import resolve_plans
 from tondo.app.cluster.lifecycle.service.replica import create_replica
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.monitoring.quality.service.monitor_checks import check_monitor
@@ -197,7 +197,7 @@ def _push(platform: Platform) -> None:
         projects = readable_subjects(catalog.resources(*READ_KINDS))
     path = platform.artifacts().path
     models = tuple(DesiredModel(name, 1, str(path(d)), d) for name, d in digests.items())
-    services = tuple(_resolve_plans(platform.library()))
+    services = tuple(resolve_plans(platform.library()))
     save_state(platform.home.serving_state, DesiredState(models, services, projects=projects))
 
 
