@@ -83,7 +83,7 @@ class Served:
 
 def _length(message: bytes) -> int:
     """How long a message's head says that its body is."""
-    found = re.match(rb".+?\r\ncontent-length: (\d+)\r\n.*?\r\n\r\n", message, re.I | re.S)
+    found = re.match(rb".+?\r\ncontent-length: (\d+)(?=\r\n).*?\r\n\r\n", message, re.I | re.S)
     return int(found[1]) if found else 0
 
 
