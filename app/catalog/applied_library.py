@@ -113,7 +113,8 @@ class AppliedLibrary(Library):
         """Returns at least the definitions that contain, or refer to, one with this name."""
         keys = ((DEFINITIONS[each.kind], each.name) for each in self._applied.mentioning(name))
         found = (nested for each in self._with_resources(keys) for nested in _with_nested(each))
-        return [*{(kind_of(each), each.name): each for each in found}.values()]
+        distinct = {(kind_of(each), each.name): each for each in found}
+        return sorted(distinct.values(), key=lambda each: each.name)
 
     def views_mentioning(self, name: str) -> set[str]:
         """Returns at least the views that have this name or, in any version, read what has it."""
