@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import tempfile
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from tondo.app.installation.compose import Platform
@@ -12,7 +12,7 @@ from tondo.examples.bench.breadth.cases import CASES, NOT_TIMED, Case
 from tondo.examples.bench.breadth.company import Company, Size
 from tondo.examples.bench.breadth.running import RUNNING_CASES
 from tondo.examples.bench.breadth.timing import BASELINE, INTERFACES, Timings, time_cases
-from tondo.examples.bench.report import Json, build_report, resolve_size
+from tondo.examples.bench.report import Json, build_report, resolve_size, run_in_new_process
 
 ALL_CASES = {**CASES, **RUNNING_CASES}
 VIEW_COUNT, GROWTH = 200, 10
@@ -24,11 +24,7 @@ USUAL, MORE_VIEWS, MORE_ROWS = "usual", "ten times the views", "ten times the ro
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs every case with ``size`` views. Ratios are divided by their targets, worst first."""
-    return measure(resolve_size(size, VIEW_COUNT, 10, "views"), INTERFACES, ALL_CASES)
-
-
-def measure(views: int, interfaces: Collection[str], cases: Mapping[str, Case]) -> Json:
-    """Returns the report for some of the interfaces and cases."""
+    views = resolve_size(size, VIEW_COUNT, 10, "views")
     usual = Size(views, int(views * _MODELS_PER_VIEW), views * _ROWS_PER_VIEW)
     sizes = {
         USUAL: usual,
@@ -38,17 +34,21 @@ def measure(views: int, interfaces: Collection[str], cases: Mapping[str, Case]) 
     timings: dict[str, Timings] = {}
     for label, size in sizes.items():
         print(f"{label}: {size}", file=sys.stderr)
-        chosen = {n: case for n, case in cases.items() if case.reads_rows or label != MORE_ROWS}
-        # Ray's sockets are in this folder, and their paths are limited to about 100 characters.
-        with tempfile.TemporaryDirectory(prefix="tondo-", dir="/tmp") as folder:
-            timings[label] = time_cases(Company(Path(folder), size), interfaces, chosen)
+        names = [name for name, case in ALL_CASES.items() if case.reads_rows or label != MORE_ROWS]
+        timings[label] = run_in_new_process(_time_company, size, names)
     return build_report(
         "breadth",
         seed=0,
         baseline="the target of each ratio",
         values={"cpu_ms": timings, "not_timed": NOT_TIMED},
-        ratios=dict(sorted(compare(timings, cases), key=lambda pair: -pair[1])),
+        ratios=dict(sorted(compare(timings, ALL_CASES), key=lambda pair: -pair[1])),
     )
+
+
+def _time_company(size: Size, names: Sequence[str]) -> Timings:
+    # Ray's sockets are in this folder, and their paths are limited to about 100 characters.
+    with tempfile.TemporaryDirectory(prefix="tondo-", dir="/tmp") as folder:
+        return time_cases(Company(Path(folder), size), {name: ALL_CASES[name] for name in names})
 
 
 def compare(

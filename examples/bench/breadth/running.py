@@ -8,6 +8,7 @@ from dataclasses import replace
 from functools import partial
 
 import httpx
+import ray
 
 from tondo.app.access.kept_connections import shared_client
 from tondo.examples.bench.breadth.cases import CASES, Case, prompt
@@ -42,6 +43,7 @@ def run_platform(company: Company, sandbox: Sandbox) -> Iterator[str]:
         company.key = platform.home.operator_key.read_text().strip()
         yield company.url
     finally:
+        ray.shutdown()  # Ray ends a process whose cluster is gone
         sandbox.run("tondo", "down")
 
 

@@ -6,7 +6,7 @@ import shlex
 import sys
 import time
 import warnings
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from itertools import groupby
@@ -24,13 +24,13 @@ from tondo.examples.bench.sandbox import create_sandbox
 INTERFACES, BASELINE = ("open", "connect", "command"), "baseline"
 _MIN_S = 0.3
 """Quick calls are repeated for this long, since other processes' times are in steps of 10 ms."""
-_MAX_REPEATED_S = 15
+_TICK_S, _MAX_REPEATED_S = 0.01, 15
 
 type Timings = dict[str, dict[str, float]]
 """CPU milliseconds, by case and interface."""
 
 
-def time_cases(company: Company, interfaces: Collection[str], cases: Mapping[str, Case]) -> Timings:
+def time_cases(company: Company, cases: Mapping[str, Case]) -> Timings:
     """Times each case through the interfaces that have it, and its baseline."""
     timings: Timings = {}
     sandbox, platform = create_sandbox(company.home.parent), platform_at(company.home)
@@ -49,7 +49,6 @@ def time_cases(company: Company, interfaces: Collection[str], cases: Mapping[str
                 timings[name] = {
                     interface: _cpu_ms(company, cases[name], call, interface)
                     for interface, call in calls.items()
-                    if interface in (*interfaces, BASELINE)
                 }
                 print(f"  {name}: {timings[name]}", file=sys.stderr)
     return timings
@@ -91,7 +90,7 @@ def _cpu_ms(
                 company.advance()
                 call(company)
                 count += 1
-        return sum(seconds) / count
+        return max(sum(seconds), _TICK_S * (interface == "connect")) / count
 
     first_s = measure(0)
     is_repeated = interface != "command" and first_s < _MAX_REPEATED_S
