@@ -32,10 +32,10 @@ def run(platform: Platform, size: int | None = None) -> Json:
         MORE_ROWS: Size(usual.views, usual.models, usual.rows * GROWTH),
     }
     timings: dict[str, Timings] = {}
-    for label, size in sizes.items():
-        print(f"{label}: {size}", file=sys.stderr)
+    for label, each in sizes.items():
+        print(f"{label}: {each}", file=sys.stderr)
         names = [name for name, case in ALL_CASES.items() if case.reads_rows or label != MORE_ROWS]
-        timings[label] = run_in_new_process(_time_company, size, names)
+        timings[label] = run_in_new_process(_time_company, each, names)
     return build_report(
         "breadth",
         seed=0,
