@@ -11,6 +11,7 @@ import httpx
 import ray
 
 from tondo.app.access.kept_connections import shared_client
+from tondo.app.data.features import flush_to_lake
 from tondo.examples.bench.breadth.cases import CASES, Case, prompt
 from tondo.examples.bench.breadth.company import Company
 from tondo.examples.bench.deployed import require_cluster
@@ -39,6 +40,7 @@ def run_platform(company: Company, sandbox: Sandbox) -> Iterator[str]:
         sandbox.run("tondo", "deploy", subfolder=company.project.name)
         company.request_id = company.store.predict("spend", company.keys)["request_id"]
         platform = sandbox.platform()
+        flush_to_lake(platform, platform.library())
         company.url = require_cluster(platform).http
         company.key = platform.home.operator_key.read_text().strip()
         yield company.url
