@@ -8,7 +8,6 @@ from dataclasses import replace
 from functools import partial
 
 import httpx
-import ray
 
 from tondo.app.access.kept_connections import shared_client
 from tondo.app.data.features import flush_to_lake
@@ -16,6 +15,7 @@ from tondo.examples.bench.breadth.cases import CASES, Case, prompt
 from tondo.examples.bench.breadth.company import Company
 from tondo.examples.bench.deployed import require_cluster
 from tondo.examples.bench.sandbox import Sandbox
+from tondo.features.system.ray_internals.connection import disconnect
 
 _RESOURCES = """
 apiVersion: tondo/v1
@@ -45,7 +45,7 @@ def run_platform(company: Company, sandbox: Sandbox) -> Iterator[str]:
         company.key = platform.home.operator_key.read_text().strip()
         yield company.url
     finally:
-        ray.shutdown()  # Ray ends a process whose cluster is gone
+        disconnect()  # Ray ends a process whose cluster is gone
         sandbox.run("tondo", "down")
 
 
