@@ -66,13 +66,13 @@ class _Applied:
 
     def mentioning(self, name: str) -> list[Resource]:
         """Returns the definitions and earlier views whose JSON has a name, without parsing any."""
-        if (found := self._mentions.get(name)) is None:
+        if (matches := self._mentions.get(name)) is None:
             word = orjson.dumps(name)[1:-1]
             pattern = re.compile(rb"%s(?!\w)" % re.escape(word))
-            found = [each for each, text in self._texts if word in text and pattern.search(text)]
-            if found:  # so that unknown names cannot fill the memory
-                self._mentions[name] = found
-        return found
+            matches = [each for each, text in self._texts if word in text and pattern.search(text)]
+            if matches:  # so that unknown names cannot fill the memory
+                self._mentions[name] = matches
+        return matches
 
     def with_schemas(self, schemas: Schemas) -> _Definitions:
         if not schemas:
@@ -112,8 +112,8 @@ class AppliedLibrary(Library):
     def mentioning(self, name: str) -> list[Definition]:
         """Returns at least the definitions that contain, or refer to, one with this name."""
         keys = ((DEFINITIONS[each.kind], each.name) for each in self._applied.mentioning(name))
-        found = (nested for each in self._with_resources(keys) for nested in _with_nested(each))
-        distinct = {(kind_of(each), each.name): each for each in found}
+        parts = (nested for each in self._with_resources(keys) for nested in _with_nested(each))
+        distinct = {(kind_of(each), each.name): each for each in parts}
         return sorted(distinct.values(), key=lambda each: each.name)
 
     def views_mentioning(self, name: str) -> set[str]:
@@ -129,8 +129,8 @@ class AppliedLibrary(Library):
         return library
 
     def _with_resources(self, keys: Iterable[tuple[type, str]]) -> list[Definition]:
-        found = (self._find(n, kind) for kind, n in keys if (kind, n) in self._applied.resources)
-        return [each for each in found if each is not None]
+        parsed = (self._find(n, kind) for kind, n in keys if (kind, n) in self._applied.resources)
+        return [each for each in parsed if each is not None]
 
     def _find(self, name: str, *kinds: type) -> Definition | None:
         for key in () if "_definitions" in vars(self) else ((kind, name) for kind in kinds):

@@ -96,12 +96,16 @@ def referenced_view_names(view: RequestView) -> set[str]:
 def services_reading(library: Library, view: str) -> list[FeatureService]:
     """Returns the services that have a view, or read it through their request views."""
     names, services = [view], dict[str, FeatureService]()
-    for name in names:
+    for name in names:  # request views are appended as they are found
         for each in library.mentioning(name):
             if isinstance(each, FeatureService) and name in service_view_names(each):
                 services[each.name] = each
-            elif isinstance(each, RequestView) and name in referenced_view_names(each):
-                names += {each.name}.difference(names)
+            elif (
+                isinstance(each, RequestView)
+                and each.name not in names
+                and name in referenced_view_names(each)
+            ):
+                names.append(each.name)
     return [*services.values()]
 
 

@@ -60,5 +60,5 @@ def _narrow(
     views = library.views_mentioning(around)
     models = [model for model, each in features if any(names[f] in views for f in each)]
     views |= {names[each] for model in models for each in model.lineage.features.values()}
-    readers = {each: found for each, found in active.readers.items() if names[each] in views}
+    readers = {f: addresses for f, addresses in active.readers.items() if names[f] in views}
     return ActiveDefinitions(library.narrowed(around, views), readers, models=models)

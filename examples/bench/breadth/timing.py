@@ -90,7 +90,8 @@ def _cpu_ms(
                 company.advance()
                 call(company)
                 count += 1
-        return max(sum(seconds), _TICK_S * (interface == "connect")) / count
+        # The machine's total may not have advanced by a whole tick, and ratios divide by this.
+        return (round(sum(seconds), 6) or _TICK_S) / count
 
     first_s = measure(0)
     is_repeated = interface != "command" and first_s < _MAX_REPEATED_S
